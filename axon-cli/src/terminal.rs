@@ -101,6 +101,14 @@ impl Table {
         Self { headings: headings.into(), rows: rows.collect() }
     }
 
+    /// Adds a column on the right, with one of the `cells` for each row.
+    pub fn add_column(&mut self, heading: &'static str, cells: impl IntoIterator<Item = String>) {
+        self.headings.push(heading);
+        for (row, cell) in self.rows.iter_mut().zip(cells) {
+            row.push(escaped(&cell));
+        }
+    }
+
     /// Returns the width of each column.
     pub fn widths(&self) -> impl Iterator<Item = usize> {
         self.headings.iter().enumerate().map(|(column, heading)| {

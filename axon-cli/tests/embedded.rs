@@ -55,3 +55,16 @@ async fn a_lease_is_kept_alive_after_an_outage_that_is_longer_than_its_ttl() {
     until("the lease is revoked", async || leases.revoke(id).await.ok()).await;
     assert!(keeping.end().await.1.contains("expired or was revoked"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_sees_the_versions_of_a_service_and_raises_their_minimum() {
+    let builder = axon_core::Cluster::builder().in_memory().init().service_version(7);
+    let server = axon_server::start(builder, "127.0.0.1:0", axon_server::Options::default());
+    let server = server.await.unwrap();
+    let shell = Shell::new(server.local_address());
+
+    shell.expect("axon upgrade service 8 -y", 4, "runs version 7").await;
+    shell.expect("axon upgrade service 7 -y", 0, "at least version 7").await;
+    shell.expect("axon status", 0, "at least version 7").await;
+    shell.expect("axon status | awk 'NR == 2 || NR == 3 { print $NF }'", 0, "SERVICE\n7").await;
+}

@@ -526,6 +526,7 @@ pub(crate) fn start_new_cluster(
 
     // Close the state as well, so that it can be opened again.
     drop(storage);
+    directory.record_minimum_version(cluster.minimum_version)?;
 
     // The identity is written last: it marks the replica as complete.
     let origin = identity::IdentityOrigin::Init;

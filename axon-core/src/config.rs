@@ -7,6 +7,7 @@ pub use crate::transport::certificate::Certificate;
 pub use crate::transport::secret::Secret;
 pub use crate::types::{Limits, Promotion};
 
+use crate::error::Error;
 use crate::settings::AllowedValues::{AtLeast, Between};
 use crate::settings::{Settings, VOTERS_MAX, check_duration, check_label, check_size, invalid};
 use crate::types::ClusterId;
@@ -137,6 +138,10 @@ pub struct Config {
     /// Its failure domain, such as an availability zone. The cluster spreads its votes over the
     /// zones. Up to 64 bytes; default empty.
     pub zone: String,
+    /// The version of the service that embeds it: see
+    /// [`Builder::service_version`](crate::Builder::service_version). Default `Some(0)`. `None` says
+    /// that the process never looks at values, like `axon-server`: it then suits every minimum.
+    pub service_version: Option<u32>,
     /// Who may give it a vote.
     pub promotion: Promotion,
     /// Whether it hands leadership to another voter that has caught up: for a small or distant
@@ -247,6 +252,7 @@ impl Default for Config {
             replace: false,
             voters: None,
             zone: String::new(),
+            service_version: Some(0),
             promotion: Promotion::default(),
             prefer_follower: false,
             remove_after: None,
@@ -316,6 +322,14 @@ impl Config {
                 Settings { history_bytes: bytes, history_age: age, ..defaults }
             }
             History::LatestOnly => Settings { history_age: Duration::ZERO, ..defaults },
+        }
+    }
+
+    /// Fails if its service is below the cluster's `minimum`.
+    pub(crate) fn check_service_version(&self, minimum: u32) -> Result<(), Error> {
+        match self.service_version {
+            Some(version) if version < minimum => Err(Error::replica_too_old(minimum, version)),
+            _ => Ok(()),
         }
     }
 

@@ -28,12 +28,15 @@
 //! |---|---|---|
 //! | read a key | [`Store::get`] | [`KeyValue`] |
 //! | write or delete a key | [`Store::put`], [`Store::delete`] | [`Written`], [`Deleted`] |
+//! | read or write many keys | [`Store::get_many`], [`Store::put_many`] | [`Fetched`], [`WrittenMany`] |
 //! | list, count or watch keys | [`Store::prefix`], [`Store::range`] | [`Page`], [`Counted`], [`Watcher`] |
 //! | change several keys atomically | [`Store::transact`] | [`Transacted`] |
 //! | store your own types | [`Store::typed`] | [`Typed`] |
 //! | let keys expire | [`PutRequest::ttl`], [`Store::lease`] | [`Lease`] |
 //! | tell others that this process runs | [`Store::register`] | [`Registration`] |
 //! | exclude other processes | [`Store::lock`], [`Store::election`] | [`LockGuard`], [`Election`] |
+//! | do a job in one process at a time | [`Election::run`] | [`Leadership`] |
+//! | know that no older build runs | [`Store::minimum_version`] | a number |
 //!
 //! Every call fails with the one type [`Error`].
 //!
@@ -127,14 +130,14 @@ macro_rules! opaque_debug {
 macro_rules! constructors {
     (impl $type:ty {$(
         $name:ident => $variant:ident {
-            $($field:ident: $argument:ty),* $(; $fixed:ident = $value:expr)?
+            $($field:ident: $argument:ty),* $(; $fixed:ident = $value:expr)*
         }
     )*}) => {
         impl $type {$(
             #[doc = concat!("Creates [`Self::", stringify!($variant), "`].")]
             #[must_use]
             pub fn $name($($field: $argument),*) -> Self {
-                Self::$variant { $($field: $field.into(),)* $($fixed: $value)? }
+                Self::$variant { $($field: $field.into(),)* $($fixed: $value,)* }
             }
         )*}
     };
@@ -165,12 +168,12 @@ pub use error::{Error, ErrorKind, ErrorOutcome, Limit, Rejection, Stage, ValueSo
 pub use runtime::block_on;
 pub use store::{
     Applied, Child, Codec, Compare, Counted, Cursor, Deleted, DeletedRange, Election, Entries,
-    Expect, Expiry, Index, IndexEntries, Json, KeyValueStream, KeyVersion, Leadership, Lease,
-    LeaseStatus, Leases, Listing, Live, LiveStatus, LockGuard, LockRequest, Op, OpResult, Page,
-    PendingPut, PutRequest, Query, ReadConsistency, ReadOnly, Registration, RegistrationEvent,
-    Restore, SkipReason, Skipped, Snapshot, Store, Swap, Transacted, Transaction, TxnRequest,
-    TxnResult, Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan,
-    UnknownFields, Watch, Watcher, WholeRange, Written,
+    Expect, Expiry, Fetched, Index, IndexEntries, Json, KeyValueStream, KeyVersion, Leadership,
+    Lease, LeaseStatus, Leases, Listing, Live, LiveStatus, LockGuard, LockRequest, Op, OpResult,
+    Page, PendingPut, PutRequest, Query, ReadConsistency, ReadOnly, Registration,
+    RegistrationEvent, Restore, SkipReason, Skipped, Snapshot, Store, Swap, Transacted,
+    Transaction, TxnRequest, TxnResult, Typed, TypedEvent, TypedQuery, TypedTransaction,
+    TypedWatch, Undo, UndoPlan, UnknownFields, Watch, Watcher, WholeRange, Written, WrittenMany,
 };
 pub use txn::Relation;
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, ParseError, Revision};

@@ -198,6 +198,14 @@ pub enum RawOp {
         /// The lock key.
         key: Bytes,
     },
+    /// Reads the first keys of `range`. Fails the transaction if an earlier operation has changed a
+    /// key in it, because the result could then not be read again at any revision.
+    Range {
+        /// The keys.
+        range: KeyRange,
+        /// The most keys to read.
+        limit: u64,
+    },
 }
 
 /// When a key that is stored will be deleted. A key has a lease, a deadline, or neither.
@@ -458,7 +466,7 @@ pub(crate) fn written_ranges<'a>(ops: impl IntoIterator<Item = &'a RawOp>) -> Ve
 
     while let Some(op) = ops.pop() {
         match op {
-            RawOp::Get { .. } => {}
+            RawOp::Get { .. } | RawOp::Range { .. } => {}
             RawOp::Put { key, .. }
             | RawOp::PutExpiring { key, .. }
             | RawOp::Add { key, .. }
@@ -511,7 +519,7 @@ fn changed_directly_by(ops: &[RawOp]) -> Result<WriteSet<'_>, Rejection> {
     let mut changed = WriteSet::default();
     for op in ops {
         match op {
-            RawOp::Get { .. } | RawOp::Txn(_) => {}
+            RawOp::Get { .. } | RawOp::Range { .. } | RawOp::Txn(_) => {}
             RawOp::Put { key, .. } | RawOp::PutExpiring { key, .. } | RawOp::Add { key, .. } => {
                 if !changed.stored.insert(key) {
                     return Err(duplicate(key));

@@ -396,7 +396,8 @@ impl KeyRange {
     }
 
     /// Reports whether no key can lie in the range.
-    pub(crate) fn is_empty(&self) -> bool {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         !has_key_between(&self.start, &self.end)
     }
 

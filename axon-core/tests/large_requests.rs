@@ -395,6 +395,7 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
                 idempotency_key: None,
                 id: None,
                 lock_id: None,
+                service_version: None,
                 is_lenient: false,
                 timeout,
             };
@@ -430,6 +431,7 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
                 idempotency_key: None,
                 id,
                 lock_id: None,
+                service_version: None,
                 is_lenient: false,
                 timeout,
             };

@@ -56,6 +56,7 @@ async fn slow_down(cause: WritePhase, cluster: &[Cluster], writer: usize, networ
                 idempotency_key: None,
                 id: None,
                 lock_id: None,
+                service_version: None,
                 is_lenient: false,
                 timeout: DEADLINE,
             };

@@ -134,8 +134,16 @@ impl<'a> Reports<'a> {
             started: report.map(|report| report.boot),
             role: is_online.then(|| role.as_str().to_owned()),
             ready: is_online && health.leader.is_some(),
+            service_version: self.recorded_service_version(id),
             ..Node::default()
         }
+    }
+
+    /// Returns the version of the service that the other members have on record for `id`.
+    fn recorded_service_version(&self, id: NodeId) -> Option<u32> {
+        let statuses = self.0.values().map(|report| &report.status);
+        let most_recent = statuses.max_by_key(|status| status.applied_index)?;
+        most_recent.peers.iter().find(|peer| peer.id == id)?.service_version
     }
 
     /// Adds what the node reports about itself.
@@ -159,6 +167,7 @@ impl<'a> Reports<'a> {
         node.node_id = Some(status.node_id.0);
         node.role = Some(status.raft_state.as_str().into());
         node.version = Some(status.version.clone());
+        node.service_version = status.service_version;
 
         node.term = Some(status.term);
         node.vote = status.vote.map(|id| id.0);

@@ -108,6 +108,8 @@ pub struct Node {
     /// Whether free space is too low for writes.
     pub disk_low: Option<bool>,
     pub version: Option<String>,
+    /// The version of the service that embeds it, if that states one.
+    pub service_version: Option<u32>,
 }
 
 /// How a process ended.

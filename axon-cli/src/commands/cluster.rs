@@ -182,7 +182,18 @@ pub async fn status(axon: &Axon) -> Result {
 
     let headings = ["ID", "NAME", "ADDRESS", "ROLE", "STATE", "REVISION", "FREE", "VERSION"];
     let rows = cluster.members.iter().map(|view| status_row(&cluster, view));
-    Table::new(headings, rows).print()?;
+    let mut table = Table::new(headings, rows);
+
+    let service_versions = cluster.members.iter().map(|view| view.member.service_version);
+    if service_versions.clone().any(|version| version.is_some()) {
+        table.add_column("SERVICE", service_versions.map(cell));
+    }
+    table.print()?;
+
+    let minimum = cluster.status.minimum_service_version;
+    if minimum > 0 {
+        terminal::line(format_args!("the service needs at least version {minimum}"))?;
+    }
     cluster.print_recent_changes(axon).await?;
 
     // If the cluster hears from a member that has not answered, the cause is on this side.

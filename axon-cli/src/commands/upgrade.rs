@@ -7,6 +7,7 @@ use crate::values::escaped;
 use axon_core::serve::CLUSTER_VERSION;
 use axon_server::wire::{self, Members};
 use clap::Subcommand;
+use serde_json::json;
 
 /// Monitor and finish a rolling upgrade
 ///
@@ -18,16 +19,35 @@ pub enum UpgradeCommand {
     Status,
     /// Enable the new data formats. After this, nodes can no longer be rolled back
     Finish(Consent),
+    /// Raise the minimum version of your service. After this, its older builds are refused
+    Service {
+        /// The version that every member and client must have from now on
+        version: u32,
+        #[command(flatten)]
+        consent: Consent,
+    },
 }
 
 impl UpgradeCommand {
     pub async fn run(self, axon: &Axon) -> Result {
-        let status: wire::Upgrade = axon.get("/v1/upgrade").await?;
+        let status = async || axon.get::<wire::Upgrade>("/v1/upgrade").await;
         match self {
-            Self::Status => print_status(axon, &status).await,
-            Self::Finish(consent) => finish(axon, &status, &consent).await,
+            Self::Status => print_status(axon, &status().await?).await,
+            Self::Finish(consent) => finish(axon, &status().await?, &consent).await,
+            Self::Service { version, consent } => raise_minimum(axon, version, &consent).await,
         }
     }
+}
+
+async fn raise_minimum(axon: &Axon, version: u32, consent: &Consent) -> Result {
+    let change = format_args!("permanently refuse the service's builds below version {version}");
+    if !consent.confirm(axon, change).await? {
+        return Ok(());
+    }
+
+    let done =
+        axon.send("POST", "/v1/upgrade/service", Some(&json!({ "minimum": version }))).await?;
+    axon.done(&done, format_args!("the service needs at least version {version}"))
 }
 
 async fn print_status(axon: &Axon, status: &wire::Upgrade) -> Result {

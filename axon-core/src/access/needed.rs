@@ -93,6 +93,7 @@ fn needed_by_ops<'a>(ops: impl IntoIterator<Item = &'a RawOp>) -> Vec<Permission
     for op in ops {
         match op {
             RawOp::Get { key } => needed.push(read(key)),
+            RawOp::Range { range, .. } => needed.push(Permission::Read(range.clone())),
             RawOp::Put { key, .. }
             | RawOp::PutExpiring { key, .. }
             | RawOp::Delete { key }

@@ -57,6 +57,7 @@ impl Store {
             identity: None,
             credentials: Credentials::default(),
             cluster_id: None,
+            service_version: None,
             follows_restores: false,
             wait: Duration::ZERO,
             mode: Routing::Discover,
@@ -75,6 +76,7 @@ pub struct Connect {
     identity: Option<ClientCertificate>,
     credentials: Credentials,
     cluster_id: Option<ClusterId>,
+    service_version: Option<u32>,
     follows_restores: bool,
     wait: Duration,
     mode: Routing,
@@ -126,6 +128,15 @@ impl Connect {
     /// first.
     pub fn cluster_id(self, id: ClusterId) -> Self {
         Self { cluster_id: Some(id), ..self }
+    }
+
+    /// States the version of your service that this client belongs to. Once the cluster's
+    /// [minimum](Store::minimum_version) is higher, all its calls and watches fail with
+    /// [`Error::ServiceTooOld`], before it reads anything that was written for a later version.
+    ///
+    /// By default a client has no version, and is never refused.
+    pub fn service_version(self, version: u32) -> Self {
+        Self { service_version: Some(version), ..self }
     }
 
     /// Continues after the cluster was restored or recovered. By default all calls then fail with
@@ -193,7 +204,8 @@ impl Connect {
         }
 
         let tls = TlsSettings::new(self.tls()?, self.ca.is_some());
-        let link = Link::new(tls, &self.credentials, self.cluster_id, self.follows_restores)?;
+        let mut link = Link::new(tls, &self.credentials, self.cluster_id, self.follows_restores)?;
+        link.service_version = self.service_version;
         let link = Arc::new(link);
 
         let begun = runtime::now();

@@ -8,7 +8,7 @@ use crate::runtime::lock;
 use crate::runtime::silence::{SILENCE_MIN, SilenceDetector};
 use crate::types::{ClusterId, Revision};
 use crate::wire::problem::ProblemDocument;
-use crate::wire::{CLUSTER_ID, Endpoints};
+use crate::wire::{CLUSTER_ID, Endpoints, SERVICE_VERSION};
 use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{HeaderMap, Method};
@@ -42,6 +42,8 @@ pub(super) struct Link {
     cluster_id: Mutex<Option<ClusterId>>,
     /// The first cluster that this one descends from. A restored cluster has the same ancestor.
     ancestor_id: Mutex<Option<String>>,
+    /// The version of the service that requests state.
+    pub(super) service_version: Option<u32>,
     follows_restores: bool,
     /// Notified when the client has switched to a restored cluster.
     pub(super) restore_followed: Notify,
@@ -72,6 +74,7 @@ impl Link {
             login,
             cluster_id: Mutex::new(cluster_id),
             ancestor_id: Mutex::new(cluster_id.map(|id| id.to_string())),
+            service_version: None,
             follows_restores,
             restore_followed: Notify::new(),
             highest_seen: AtomicU64::new(0),
@@ -153,7 +156,7 @@ impl Link {
         cluster_id: Option<ClusterId>,
     ) -> Result<Body, Error> {
         let first_token = lock(&self.authorization).clone();
-        let sent = send_as(to, request, cluster_id, first_token.clone()).await;
+        let sent = self.send_as(to, request, cluster_id, first_token.clone()).await;
         let (Err(Error::Unauthenticated { .. }), Some(login)) = (&sent, &self.login) else {
             return sent;
         };
@@ -161,58 +164,65 @@ impl Link {
         // Sign in, unless another request has done so while this one was waiting for the lock.
         let login = login.lock().await;
         if *lock(&self.authorization) == first_token {
-            let token = Box::pin(sign_in(to, &login, cluster_id)).await?;
+            let token = Box::pin(self.sign_in(to, &login, cluster_id)).await?;
             *lock(&self.authorization) = Some(token);
         }
         drop(login);
 
         let new_token = lock(&self.authorization).clone();
-        Box::pin(send_as(to, request, cluster_id, new_token)).await
-    }
-}
-
-/// Sends `login`, and returns the header with the new token.
-async fn sign_in(
-    to: &ConnectionPool,
-    login: &HttpRequest,
-    cluster_id: Option<ClusterId>,
-) -> Result<HeaderValue, Error> {
-    #[derive(Deserialize)]
-    struct SignedIn {
-        token: String,
+        Box::pin(self.send_as(to, request, cluster_id, new_token)).await
     }
 
-    let SignedIn { token } = send_as(to, login, cluster_id, None).await?.json().await?;
-    bearer(&token)
-}
-
-/// Sends `request` once with these headers, and converts an unsuccessful response to an error.
-async fn send_as(
-    to: &ConnectionPool,
-    request: &HttpRequest,
-    cluster_id: Option<ClusterId>,
-    authorization: Option<HeaderValue>,
-) -> Result<Body, Error> {
-    let mut headers = HeaderMap::new();
-    if let Some(token) = authorization {
-        headers.insert(AUTHORIZATION, token);
-    }
-    if let Some(id) = cluster_id {
-        headers.insert(CLUSTER_ID, id.to_string().parse().expect("digits are a valid header"));
-    }
-
-    let (status, body) = to.send(request, &headers).await?;
-    if status.is_success() {
-        return Ok(body);
-    }
-
-    Err(match body.json::<ProblemDocument>().await {
-        Ok(problem) if problem.code == "other_cluster" => {
-            Error::other_cluster(to.endpoint.to_string())
+    /// Sends `login`, and returns the header with the new token.
+    async fn sign_in(
+        &self,
+        to: &ConnectionPool,
+        login: &HttpRequest,
+        cluster_id: Option<ClusterId>,
+    ) -> Result<HeaderValue, Error> {
+        #[derive(Deserialize)]
+        struct SignedIn {
+            token: String,
         }
-        Ok(problem) => problem.into_error(),
-        Err(_) => to.endpoint.failed(Stage::Http, format_args!("{status}, not from an Axon node")),
-    })
+
+        let SignedIn { token } = self.send_as(to, login, cluster_id, None).await?.json().await?;
+        bearer(&token)
+    }
+
+    /// Sends `request` once with these headers, and converts an unsuccessful response to an error.
+    async fn send_as(
+        &self,
+        to: &ConnectionPool,
+        request: &HttpRequest,
+        cluster_id: Option<ClusterId>,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Body, Error> {
+        let mut headers = HeaderMap::new();
+        if let Some(token) = authorization {
+            headers.insert(AUTHORIZATION, token);
+        }
+        if let Some(id) = cluster_id {
+            headers.insert(CLUSTER_ID, id.to_string().parse().expect("digits are a valid header"));
+        }
+        if let Some(version) = self.service_version {
+            headers.insert(SERVICE_VERSION, version.into());
+        }
+
+        let (status, body) = to.send(request, &headers).await?;
+        if status.is_success() {
+            return Ok(body);
+        }
+
+        Err(match body.json::<ProblemDocument>().await {
+            Ok(problem) if problem.code == "other_cluster" => {
+                Error::other_cluster(to.endpoint.to_string())
+            }
+            Ok(problem) => problem.into_error(),
+            Err(_) => {
+                to.endpoint.failed(Stage::Http, format_args!("{status}, not from an Axon node"))
+            }
+        })
+    }
 }
 
 /// Returns the `Authorization` header for `token`.

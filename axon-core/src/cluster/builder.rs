@@ -193,6 +193,17 @@ impl Builder {
         self
     }
 
+    /// Sets the version of your service: a number that you raise whenever a build can write what
+    /// older builds cannot read. The default is 0.
+    ///
+    /// The cluster records the version of each member, and has a
+    /// [minimum](Cluster::raise_minimum_version). A replica below the minimum neither starts nor
+    /// joins, and fails with [`Error::ServiceTooOld`].
+    pub fn service_version(mut self, version: u32) -> Self {
+        self.config.service_version = Some(version);
+        self
+    }
+
     fn origin(mut self, method: &'static str, origin: Origin) -> Self {
         self.origins.insert(method);
         self.config.origin = origin;

@@ -15,6 +15,7 @@ mod basics;
 mod builder;
 mod observe;
 mod offline;
+mod service_version;
 mod settings;
 
 mod administer;

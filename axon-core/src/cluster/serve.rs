@@ -6,12 +6,16 @@ use crate::access::{Author, Authorization, Permission};
 use crate::admission::Tenant;
 use crate::error::{Error, Limit, check_len};
 use crate::local::{LocalSnapshot, ReadKeys};
-use crate::machine::commands::{OpenClientSession, check_bound_len, check_key_value, check_range};
+use crate::machine::commands::{
+    OpenClientSession, RangeItem, check_bound_len, check_key_value, check_range,
+};
 use crate::sizes::RETURNED_BYTES_MAX;
 use crate::storage::space::DiskPressure;
-use crate::store::{Deadline, ReadConsistency, ReadOptions, TxnResult, WriteRequest, WriteResult};
+use crate::store::{
+    Deadline, LIMIT_MAX, ReadConsistency, ReadOptions, TxnResult, WriteRequest, WriteResult,
+};
 use crate::txn::{RawOp, Txn};
-use crate::types::{KeyValue, Limits, Revision, SessionId};
+use crate::types::{KeyRange, KeyValue, Limits, Revision, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -280,19 +284,22 @@ impl Cluster {
     ///
     /// Cancel safe.
     pub async fn estimate_returned_bytes(&self, txn: &Txn) -> usize {
-        let mut keys = Vec::new();
-        collect_gets(txn, &mut keys);
-        if keys.is_empty() {
+        let mut reads = TxnReads::default();
+        reads.collect(txn);
+        let items_max =
+            reads.keys.len() + reads.ranges.iter().map(|(_, limit)| limit).sum::<usize>();
+        if items_max == 0 {
             return 0;
         }
 
-        let bytes_max = keys.len().saturating_mul(self.highest_limits().value_bytes_max);
-        let bytes = Box::pin(self.inner.runtime.run(self.value_bytes(keys))).await;
+        let bytes_max = items_max.saturating_mul(self.highest_limits().value_bytes_max);
+        let bytes = Box::pin(self.inner.runtime.run(self.returned_bytes(reads))).await;
         bytes.unwrap_or(bytes_max).min(RETURNED_BYTES_MAX)
     }
 
-    /// Returns the total size of the current values of `keys`.
-    async fn value_bytes(&self, keys: Vec<Bytes>) -> Result<usize, Error> {
+    /// Returns the total size of the current values of `reads`.
+    async fn returned_bytes(&self, reads: TxnReads) -> Result<usize, Error> {
+        let TxnReads { keys, ranges } = reads;
         let consistency = ReadConsistency::Local;
         let options = ReadOptions::current(consistency, ESTIMATE_TIMEOUT);
         let snapshot = self.local.snapshot(options, ReadKeys::None).await?;
@@ -306,8 +313,11 @@ impl Cluster {
             }
         }
 
-        if !uncached.is_empty() {
-            let read = move || uncached.iter().map(|key| snapshot.value_size(key)).sum();
+        if !uncached.is_empty() || !ranges.is_empty() {
+            let read = move || {
+                let of_keys = uncached.iter().map(|key| snapshot.value_size(key));
+                Ok(of_keys.sum::<Result<usize, Error>>()? + range_bytes(&snapshot, &ranges)?)
+            };
             bytes += self.local.lookup::<usize>(Deadline::after(ESTIMATE_TIMEOUT), read).await?;
         }
         Ok(bytes)
@@ -331,13 +341,40 @@ impl Cluster {
     }
 }
 
-/// Appends the keys that `txn` reads in any of its branches.
-fn collect_gets(txn: &Txn, keys: &mut Vec<Bytes>) {
-    for op in txn.then.iter().chain(&txn.or_else) {
-        match op {
-            RawOp::Get { key } => keys.push(key.clone()),
-            RawOp::Txn(inner) => collect_gets(inner, keys),
-            _ => {}
+/// What a transaction reads in any of its branches.
+#[derive(Default)]
+struct TxnReads {
+    keys: Vec<Bytes>,
+    /// Each with its limit.
+    ranges: Vec<(KeyRange, usize)>,
+}
+
+impl TxnReads {
+    fn collect(&mut self, txn: &Txn) {
+        for op in txn.then.iter().chain(&txn.or_else) {
+            match op {
+                RawOp::Get { key } => self.keys.push(key.clone()),
+                RawOp::Range { range, limit } => {
+                    self.ranges.push((range.clone(), (*limit).min(LIMIT_MAX as u64) as usize));
+                }
+                RawOp::Txn(inner) => self.collect(inner),
+                _ => {}
+            }
         }
     }
+}
+
+/// Returns the size of the first items of `ranges`, until that is more than a write can return.
+fn range_bytes(snapshot: &LocalSnapshot, ranges: &[(KeyRange, usize)]) -> Result<usize, Error> {
+    let mut bytes = 0;
+    for (range, limit) in ranges {
+        for found in snapshot.value_sizes(range)?.take(*limit) {
+            let (key, value_bytes) = found?;
+            bytes += RangeItem::OVERHEAD_BYTES + key.len() + value_bytes;
+        }
+        if bytes > RETURNED_BYTES_MAX {
+            break;
+        }
+    }
+    Ok(bytes)
 }

@@ -362,6 +362,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
             as_leader: false,
         }),
         PeerRequest::Unarchived { first: LogIndex(1), payloads: Vec::new() },
+        PeerRequest::JoinAtMinimum { join: join.clone(), replaces: false, minimum: 1 },
         PeerRequest::Replace(join),
         PeerRequest::Leases(Vec::new()),
         PeerRequest::Host(bytes::Bytes::new()),
@@ -374,7 +375,9 @@ const MEMBERS: &[&str] = &["member", "certified member"];
 /// Returns who may send a request. A new kind needs a line here, and one in [`all_requests`].
 fn senders(request: &PeerRequest) -> &'static [&'static str] {
     match request {
-        PeerRequest::Join(_) | PeerRequest::Replace(_) => &["member", "joining"],
+        PeerRequest::Join(_) | PeerRequest::Replace(_) | PeerRequest::JoinAtMinimum { .. } => {
+            &["member", "joining"]
+        }
         PeerRequest::Claim(_) | PeerRequest::Lineage => {
             &["member", "certified member", "joining", "certified, emptied"]
         }

@@ -19,13 +19,16 @@ constructors! {
         contended => Contended { key: impl Into<Bytes>, waited: Duration }
         compacted => Compacted { requested: Revision, oldest: Revision }
         result_lost => ResultLost { revision: Revision, cause: Self }
-        partly_applied => PartlyApplied { revision: Revision, cause: Self }
+        partly_applied => PartlyApplied {
+            revision: Revision, cause: Self; applied = 0; is_idempotent = true
+        }
         future_revision => FutureRevision { requested: Revision, newest: Revision }
         bad_cursor => BadCursor { reason: impl Into<String> }
         held => Held { lease: LeaseId, token: Revision }
         not_held => NotHeld { token: Revision }
         invalid_request => InvalidRequest { reason: impl Into<String> }
         upgrade_needed => UpgradeNeeded { version: u16 }
+        service_too_old => ServiceTooOld { minimum: u32, version: u32; is_replica = false }
         overloaded => Overloaded { retry_after: Duration }
         halted => Halted { cause: impl Into<String> }
         quarantined => Quarantined { reason: impl Into<String> }

@@ -160,14 +160,20 @@ pub enum Error {
         /// Why the values cannot be read.
         cause: Box<Self>,
     },
-    /// A batched write has failed after its first batch. Repeat it to apply the rest.
+    /// A batched write has failed after its first batch. The `cause` says whether the next batch may
+    /// have been applied too.
     #[error("the write was partially applied, up to revision {revision}: {cause}")]
     #[non_exhaustive]
     PartlyApplied {
         /// The store's revision after the last batch that is known to be applied.
         revision: Revision,
+        /// How many keys those batches had. After [`put_many`](crate::Store::put_many) or
+        /// [`delete_many`](crate::Store::delete_many), skip so many items to continue.
+        applied: u64,
         /// Why the next batch has failed.
         cause: Box<Self>,
+        /// Whether the whole call can be repeated to apply the rest.
+        is_idempotent: bool,
     },
     /// The requested revision does not exist yet.
     #[error("revision {requested} is in the future: the newest is {newest}")]
@@ -223,6 +229,21 @@ pub enum Error {
     UpgradeNeeded {
         /// The version that it needs.
         version: u16,
+    },
+    /// This build of the service is older than the cluster's
+    /// [minimum](crate::Store::minimum_version).
+    #[error(
+        "this is version {version} of the service, but the cluster requires at least version \
+         {minimum}: deploy a newer build"
+    )]
+    #[non_exhaustive]
+    ServiceTooOld {
+        /// The cluster's minimum.
+        minimum: u32,
+        /// The version that this build has stated.
+        version: u32,
+        /// Whether a replica has stopped or cannot start. Otherwise a call was refused.
+        is_replica: bool,
     },
     /// The key is empty.
     #[error("a key must not be empty")]
@@ -410,9 +431,16 @@ impl Error {
         Self::result_lost(revision, self)
     }
 
-    /// Wraps this error for a write whose batches up to `revision` were applied.
-    pub(crate) fn after_batch(self, revision: Revision) -> Self {
-        Self::partly_applied(revision, self)
+    /// Wraps this error for a write whose batches up to `revision`, with `applied` keys, are done,
+    /// and whose repetition applies the rest.
+    pub(crate) fn after_batch(self, revision: Revision, applied: u64) -> Self {
+        Self::PartlyApplied { revision, applied, cause: Box::new(self), is_idempotent: true }
+    }
+
+    /// Returns the error of a replica whose service is below the cluster's `minimum`.
+    #[cfg(feature = "replica")]
+    pub(crate) const fn replica_too_old(minimum: u32, version: u32) -> Self {
+        Self::ServiceTooOld { minimum, version, is_replica: true }
     }
 
     /// Makes the [outcome](Self::outcome) unknown, because an attempt may have been applied.
@@ -469,6 +497,7 @@ impl Error {
             Self::Halted { .. }
             | Self::Quarantined { .. }
             | Self::Removed { .. }
+            | Self::ServiceTooOld { .. }
             | Self::ShutDown
             | Self::VoteKept
             | Self::Storage(_)
@@ -498,8 +527,8 @@ impl Error {
     ///
     /// That is false for a write that [may have been applied](ErrorOutcome::Unknown), unless the
     /// write has an [idempotency key](crate::Store::with_idempotency_key). It is true for calls that
-    /// take a lease, a lock or a registration, and for a batched write, whose repetition applies the
-    /// rest.
+    /// take a lease, a lock or a registration, and for a batched delete of a range or an undo, whose
+    /// repetition applies the rest.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         let is_safe = match self {
@@ -507,7 +536,7 @@ impl Error {
             | Self::NoQuorum { is_idempotent: true, .. }
             | Self::Timeout { is_idempotent: true, .. }
             | Self::Indeterminate { is_idempotent: true, .. }
-            | Self::PartlyApplied { .. } => true,
+            | Self::PartlyApplied { is_idempotent: true, .. } => true,
             _ => self.outcome() == ErrorOutcome::NotApplied,
         };
         is_safe && self.is_transient()
@@ -540,6 +569,9 @@ impl From<Rejection> for Error {
         match rejection {
             Rejection::Unauthenticated => Self::unauthenticated(rejection.to_string()),
             Rejection::Forbidden => Self::forbidden(rejection.to_string()),
+            Rejection::ServiceTooOld { minimum, version } => {
+                Self::service_too_old(minimum, version)
+            }
             _ => Self::Rejected(rejection),
         }
     }

@@ -194,6 +194,17 @@ rejections! {
         "this transaction has the form of a lock recipe: use a lock call or a newer client, or, to \
          store data, compare the key's version"
     );
+    /// A transaction reads a range in which one of its earlier operations has changed a key.
+    RangeAfterWrite => InvalidInput(
+        "a transaction cannot read a range after it has changed a key in it: read the range first"
+    );
+
+    /// The write was made for `version` of the service, but the cluster's `minimum` is higher. Calls
+    /// return this as [`Error::ServiceTooOld`](super::Error::ServiceTooOld).
+    ServiceTooOld { minimum: u32, version: u32 } =>
+        Stopped("the cluster requires version {minimum} of the service, not {version}");
+    /// The minimum cannot be raised, because a member runs an older version of the service.
+    MemberTooOld => Conflict("a member runs an older version of the service");
 }
 
 /// Declares [`Limit`]. Each line is `Variant => "words in a message",`.

@@ -60,6 +60,16 @@ pub enum StorageError {
         /// The directory, or the object in the archive.
         path: String,
     },
+    /// The state may have values that this build of the service cannot read. Calls return this as
+    /// [`Error::ServiceTooOld`](super::Error::ServiceTooOld).
+    #[error("the state requires version {minimum} of the service, not {version}")]
+    #[doc(hidden)]
+    ServiceTooOld {
+        /// The cluster's minimum.
+        minimum: u32,
+        /// The version of this build.
+        version: u32,
+    },
     /// The parts of a data directory do not belong together, or it is not what was requested.
     #[error("{path}: {reason}")]
     Mismatch {
@@ -118,6 +128,17 @@ impl StorageError {
     pub fn is_disk_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         matches!(self, Self::Io { kind: QuotaExceeded | StorageFull, .. })
+    }
+
+    /// Returns the error of a replica that this fault has halted.
+    #[cfg(feature = "replica")]
+    pub(crate) fn halt_cause(&self) -> super::Error {
+        match *self {
+            Self::ServiceTooOld { minimum, version } => {
+                super::Error::replica_too_old(minimum, version)
+            }
+            _ => super::Error::halted(self.to_string()),
+        }
     }
 
     /// Reports whether stored data is damaged.

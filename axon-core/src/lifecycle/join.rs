@@ -51,6 +51,8 @@ enum RoundEnd {
     Accepted(Identity),
     /// The quarantined files are a copy: the member that this node would replace is still running.
     Fenced(Quarantine),
+    /// The cluster requires a later version of the service than this node has.
+    TooOld(Error),
     /// Nobody has accepted this node. Has the most informative reason.
     Failed(String),
 }
@@ -162,6 +164,7 @@ impl Joiner<'_> {
                 RoundEnd::Fenced(copy) => {
                     return Err(self.environment.quarantine_for_good(self.config, copy).await);
                 }
+                RoundEnd::TooOld(error) => return Err(error),
                 RoundEnd::Failed(failure) => failure,
             };
 
@@ -268,11 +271,8 @@ impl Joiner<'_> {
         joining_node: &JoiningNode,
     ) -> Result<PeerReply, TransportError> {
         // Quarantined files at a new address may be a copy, whose original is only rebooting.
-        let request = if self.config.replace {
-            PeerRequest::Replace(join.clone())
-        } else {
-            PeerRequest::Join(join.clone())
-        };
+        let replaces = self.config.replace;
+        let request = PeerRequest::joining(join.clone(), replaces);
 
         // A node with a certificate may name its cluster only together with its id.
         let has_certificate = self.config.certificate().is_some();
@@ -280,7 +280,17 @@ impl Joiner<'_> {
         let hello = Hello { cluster_id, ..joining_node.hello() };
 
         let transport = &self.environment.transport;
-        peers::ask_address(transport, address, hello, &request, CHANGE_DEADLINE).await
+        match peers::ask_address(transport, address, hello.clone(), &request, CHANGE_DEADLINE)
+            .await?
+        {
+            PeerReply::MinimumVersion(minimum)
+                if self.config.check_service_version(minimum).is_ok() =>
+            {
+                let request = PeerRequest::JoinAtMinimum { join: join.clone(), replaces, minimum };
+                peers::ask_address(transport, address, hello, &request, CHANGE_DEADLINE).await
+            }
+            reply => Ok(reply),
+        }
     }
 
     /// Runs one round: sends the request to each address once, and to the leader next if an answer
@@ -335,6 +345,11 @@ impl Joiner<'_> {
                     let copy =
                         fencing::copy_quarantine(former.cluster_id, former.node_id, &original);
                     return RoundEnd::Fenced(copy);
+                }
+                Ok(PeerReply::MinimumVersion(minimum))
+                    if let Err(error) = self.config.check_service_version(minimum) =>
+                {
+                    return RoundEnd::TooOld(error);
                 }
                 Ok(PeerReply::Elsewhere { leader: named, members }) => {
                     targets.learn(members);

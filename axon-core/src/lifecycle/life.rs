@@ -40,7 +40,7 @@ use tokio::sync::{oneshot, watch};
 
 /// How long a start waits to learn whether its replica is still a member.
 const RECOGNIZED_WITHIN: Duration = Duration::from_secs(2);
-/// How long the transport may take to close.
+/// How long the transport may take to close, and the last small file to be written.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The phase of a replica's lifecycle.
@@ -196,7 +196,11 @@ impl Lifecycle {
                     replica.retire(&cause);
                     return Err(cause);
                 }
-                None => return Ok(self.stop_on_request(&replica, Error::ShutDown).await),
+                None => {
+                    let stopped = self.stop_on_request(&replica, Error::ShutDown).await;
+                    record_minimum_version(environment, &replica).await;
+                    return Ok(stopped);
+                }
             };
 
             let reason = if quarantine.cause == Cause::Forgotten {
@@ -430,6 +434,20 @@ async fn wait_until_recognized(replica: &Replica) {
     while replica.client.linearize(deadline.left()).await.is_err() && deadline.check().is_ok() {
         tokio::time::sleep(RECOGNIZED_WITHIN / 100).await;
     }
+}
+
+/// Lets the next start know of a minimum that was raised just before `replica` stopped.
+async fn record_minimum_version(environment: &Environment, replica: &Replica) {
+    let minimum = replica.context.state.service_versions().minimum;
+    if minimum == 0 || replica.context.files.is_deleted() {
+        return;
+    }
+
+    // If this fails, the next start finds the minimum in the state.
+    let recording = environment.on_disk(move |directory, _| {
+        directory.map(|directory| directory.record_minimum_version(minimum))
+    });
+    let _ = tokio::time::timeout(CLOSE_DEADLINE, recording).await;
 }
 
 /// Waits until the replica is asked to stop.

@@ -469,7 +469,8 @@ async fn build(survey: &Survey, best: usize) -> Result<FileSwap, Error> {
     let highest_id =
         survey.replicas.iter().filter_map(StoredReplica::node_id).max().unwrap_or_default();
     let first = FirstReplica { cluster_id, member, log_id, highest_id, certain_revision };
-    let NewCluster { node_id, revision, keys } = start_new_cluster(&new_directory, storage, first)?;
+    let NewCluster { node_id, revision, keys, .. } =
+        start_new_cluster(&new_directory, storage, first)?;
 
     let mut engine_files = identity::engine_files(path, &*engine)?;
     engine_files.extend(identity::engine_files(&new_path, &*engine)?);

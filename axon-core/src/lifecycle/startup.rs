@@ -180,7 +180,7 @@ pub(crate) fn check_before_changes(
 ) -> Result<(), Error> {
     let Some(path) = &config.data_dir else { return Ok(()) };
     if DataDir::holds_replica(path) {
-        return Ok(());
+        return config.check_service_version(DataDir::minimum_version(path));
     }
 
     DataDir::check_vacant(path, engine)?;

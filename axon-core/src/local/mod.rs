@@ -23,6 +23,7 @@ mod expiry;
 mod query;
 mod scan;
 mod snapshot;
+mod txn_result;
 mod undo;
 mod write;
 
@@ -48,9 +49,10 @@ use crate::status::EventKind;
 use crate::status::calls::CallKind;
 use crate::storage::Table;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, HeldLeases, KeyValueStream, KeyVersion, LeaseOp,
-    LeaseStatus, Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadConsistency,
-    ReadOptions, StoredCommit, Undo, WatchStart, Watcher, WriteRequest, WriteResult, unexpected,
+    Backend, Contention, Counted, Deadline, Fetched, HeldLeases, KeyValueStream, KeyVersion,
+    LeaseOp, LeaseStatus, Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead,
+    ReadConsistency, ReadOptions, StoredCommit, Undo, WatchStart, Watcher, WriteRequest,
+    WriteResult, unexpected,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, NodeId, Revision, key_bytes};
 use crate::watch::{Interest, ProgressPrompt, ProgressRequester};
@@ -410,9 +412,11 @@ impl Backend for Local {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        let tenant = match self.authorize {
-            Some(_) => Tenant::of(request.user.clone(), request.address),
-            None => Tenant::local(request.user.clone(), request.address),
+        let (user, address) = (request.user.clone(), request.address);
+        let (tenant, request) = if self.authorize.is_some() {
+            (Tenant::of(user, address), request)
+        } else {
+            (Tenant::local(user, address), request.for_version(self.host_version()))
         };
         let write = || self.apply(request, tenant, self.authorization());
         self.with_metrics(CallKind::Write, write).await
@@ -460,8 +464,12 @@ impl Backend for Local {
         });
         let backend =
             Self { handle: self.handle.clone(), pinned, authorize: self.authorize.clone() };
-        let LocalSnapshot { expired_upto, .. } = snapshot;
-        Ok(PinnedState { revision: snapshot.revision(), expired_upto, backend: Arc::new(backend) })
+        Ok(PinnedState {
+            revision: snapshot.revision(),
+            expired_upto: snapshot.expired_upto,
+            minimum_version: snapshot.minimum_version(),
+            backend: Arc::new(backend),
+        })
     }
 
     async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {
@@ -473,6 +481,10 @@ impl Backend for Local {
             self.read_key(&snapshot, key, disk_permits, deadline).await
         };
         self.with_metrics(CallKind::Read, get).await
+    }
+
+    async fn get_many(&self, options: ReadOptions, keys: &[Bytes]) -> Result<Fetched> {
+        self.with_metrics(CallKind::Read, || self.read_keys(options, keys)).await
     }
 
     async fn list(

@@ -1,13 +1,15 @@
-//! Reads ranges of this replica: pages, folders, counts and streams.
+//! Reads many keys of this replica: lists of keys, pages, folders, counts and streams.
 
 use super::scan::{
     Capacity, Collected, Collector, FolderCollector, KeyCount, KeyValues, ScanOptions,
 };
-use super::{Local, LocalSnapshot, PageOptions, ReadKeys, ScanPage};
+use super::{Local, LocalSnapshot, PageOptions, ReadKeys, ScanPage, run_until};
 use crate::error::Error;
 use crate::runtime::{self, ScanPool};
 use crate::store::cursor::{CursorPosition, fingerprint};
-use crate::store::{Counted, Cursor, Deadline, KeyValueStream, Listing, RangeRead, ReadOptions};
+use crate::store::{
+    Counted, Cursor, Deadline, Fetched, KeyValueStream, Listing, RangeRead, ReadOptions,
+};
 use crate::types::{ClusterId, KeyRange};
 use bytes::Bytes;
 use futures_util::stream;
@@ -15,8 +17,42 @@ use tokio::task::JoinHandle;
 
 /// The delimiter of a query that does not group keys into folders.
 const NO_DELIMITER: &[u8] = &[];
+/// The keys of a list that are read between two checks of the deadline.
+const CHUNK_KEYS: usize = 512;
 
 impl Local {
+    /// Reads `keys` from one snapshot.
+    pub(super) async fn read_keys(
+        &self,
+        options: ReadOptions,
+        keys: &[Bytes],
+    ) -> Result<Fetched, Error> {
+        let deadline = Deadline::after(options.timeout);
+        let snapshot = self.snapshot(options, ReadKeys::All).await?.pinned()?;
+        let mut items = Vec::with_capacity(keys.len());
+
+        for chunk in keys.chunks(CHUNK_KEYS) {
+            if !items.is_empty() {
+                deadline.check()?;
+                runtime::yield_now().await;
+            }
+
+            // From the first key that is not in memory, a thread that may block reads the chunk.
+            let begun = items.len();
+            for found in chunk.iter().map_while(|key| snapshot.cached(key)) {
+                items.push(found?);
+            }
+            let rest = chunk[items.len() - begun..].to_vec();
+            if !rest.is_empty() {
+                let snapshot = snapshot.clone();
+                let read = move || rest.iter().map(|key| snapshot.get(key)).collect();
+                let found: Vec<_> = run_until(deadline, &self.handle.short_scans, read).await?;
+                items.extend(found);
+            }
+        }
+        Ok(Fetched { items, revision: snapshot.revision() })
+    }
+
     /// Reads one page, which is grouped by `delimiter` unless that is empty.
     pub(super) async fn read_listing(
         &self,

@@ -115,6 +115,12 @@ impl LocalSnapshot {
         is_shared.then_some(self.expired_upto)
     }
 
+    /// Returns the minimum version of the service, as of the newest state of the snapshot.
+    #[must_use]
+    pub fn minimum_version(&self) -> u32 {
+        self.view.get().metadata().service_versions.minimum
+    }
+
     /// Starts a feed with the key-values of this snapshot.
     pub(super) fn into_feed(
         self,

@@ -5,16 +5,17 @@
 //! 1. It waits for the advisory locks that other transactions hold on its keys
 //!    (`advisory_locks.rs`).
 //! 2. It becomes a [`Command`], wrapped with its idempotency key, the rules of its API
-//!    ([`Strict`]) and its authorization.
+//!    ([`Strict`]), the version of its service and its authorization.
 //! 3. It is checked against the size limits. Only what no attempt could have passed is rejected
 //!    here; the current limits are enforced at apply.
 //! 4. It gets a cost limit, and waits for admission (`admission.rs`).
 //! 5. It gets a request id, unless a client has provided one, and is proposed. The id lets the
 //!    state machine apply it once, however often the proposer retries. A transaction that only
 //!    reads is not proposed: it runs on this replica, like a linearizable read.
-//! 6. Its [`Outcome`] becomes a [`WriteResult`]. The outcome of a transaction may lack the values
-//!    that it has read. This replica then reads them, at the revision that the outcome names.
+//! 6. Its [`Outcome`] becomes a [`WriteResult`]. That of a transaction is completed in
+//!    `txn_result.rs`.
 
+use super::txn_result::reused_request_id;
 use super::{Local, LocalSnapshot, ReadKeys, newest_view, run_until};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
 use crate::admission::{self, Tenant};
@@ -25,23 +26,21 @@ use crate::machine::commands::idempotency::{
 use crate::machine::commands::{
     Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
     Idempotent, LoggedCommand, OpOutcome, OpenSession, Outcome, Put, PutOutcome, RevokeLease,
-    RevokeLeaseOutcome, STORED_RESULT_BYTES_MAX, Strict, TxnOutcome,
+    RevokeLeaseOutcome, STORED_RESULT_BYTES_MAX, Strict, TxnOutcome, Versioned,
 };
 use crate::machine::metadata::VERSION_4;
-use crate::mvcc::View;
 use crate::raft::proposer::Admitted;
 use crate::replica::Replica;
 use crate::runtime::{self, codec};
-use crate::sizes::RETURNED_BYTES_MAX;
 use crate::status::write_timer::{WritePhase, WriteTimer};
 use crate::storage::Table;
 use crate::store::{
-    Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, IdempotencyKey, OpResult,
-    RESULT_BYTES_MAX, ReadConsistency, StoredCommit, TxnResult, Write, WriteRequest, WriteResult,
-    Written, unexpected,
+    Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, IdempotencyKey, RESULT_BYTES_MAX,
+    ReadConsistency, StoredCommit, TxnResult, Write, WriteRequest, WriteResult, Written,
+    unexpected,
 };
 use crate::txn::{AdvisoryLock, RawExpiry, RawOp, Txn};
-use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
+use crate::types::{Limits, RequestId, SessionId};
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -125,8 +124,7 @@ impl Local {
         tenant: Tenant,
         mut authorization: Authorization,
     ) -> Result<WriteResult, Error> {
-        let WriteRequest { write, user, idempotency_key, id, lock_id, is_lenient, timeout, .. } =
-            request;
+        let WriteRequest { write, user, idempotency_key, id, lock_id, timeout, .. } = request;
         let timer = self.handle.write_recorder.timer(tenant.clone());
         let timeout = self.yield_to_locks(&write, lock_id, &timer, timeout).await;
         let deadline = Deadline::after(timeout);
@@ -134,9 +132,11 @@ impl Local {
         let follow_up = FollowUp::of(&write);
         let mut command = command_for(write);
 
+        // Both of these wrappers need cluster version 4.
         let has_strict_rules =
             matches!(command, Command::Delete(_) | Command::Txn(_) | Command::Commit(_));
-        let (is_strict, timeout) = if has_strict_rules && !is_lenient && !command.is_read_only() {
+        let is_strict = has_strict_rules && !request.is_lenient && !command.is_read_only();
+        let (has_version_4, timeout) = if is_strict || request.service_version.is_some() {
             let (version, left) = Box::pin(self.cluster_version(timeout)).await?;
             (version >= VERSION_4, left)
         } else {
@@ -153,8 +153,11 @@ impl Local {
             lookup = Some(IdempotencyLookup { key: key.clone(), fingerprint, authorization });
             command = Idempotent { key, fingerprint, command: Box::new(command) }.into();
         }
-        if is_strict {
+        if is_strict && has_version_4 {
             command = Strict { command: Box::new(command) }.into();
+        }
+        if let Some(version) = request.service_version.filter(|_| has_version_4) {
+            command = Versioned { version, command: Box::new(command) }.into();
         }
 
         // A trusted caller may write in the name of any user: see `Store::as_user`.
@@ -195,6 +198,16 @@ impl Local {
             }
             (outcome, _) => result_of(outcome),
         }
+    }
+
+    /// Returns the version of the service for which this process writes, if the cluster may come to
+    /// refuse it.
+    pub(super) fn host_version(&self) -> Option<u32> {
+        let is_in_use = || {
+            let replica = self.handle.running();
+            replica.is_ok_and(|replica| replica.context.state.service_versions().is_in_use())
+        };
+        self.handle.config.service_version.filter(|version| *version > 0 || is_in_use())
     }
 
     /// Returns the cluster version, and what is left of `timeout`.
@@ -453,35 +466,6 @@ impl Local {
         }
         Err(Error::RequestExpired)
     }
-
-    /// Converts the outcome of `txn` to its result, and reads the values that the outcome lacks.
-    async fn complete_txn(
-        &self,
-        txn: Txn,
-        outcome: TxnOutcome,
-        timeout: Duration,
-    ) -> Result<TxnResult, Error> {
-        let TxnOutcome { succeeded, revision, results } = outcome;
-        let ops = if succeeded { txn.then } else { txn.or_else };
-
-        let Some(latest) = latest_read(&results) else {
-            // The outcome has all values, so the function that reads one is never called.
-            let results = op_results(&ops, results, &mut |_, _| Ok(None))?;
-            return Ok(TxnResult { succeeded, revision, results });
-        };
-
-        // A follower may get the outcome before it has applied the revisions to read.
-        let reading = async {
-            let replica = self.handle.replica()?;
-            super::await_revision(&replica, latest, timeout).await?;
-            let view = replica.context.state.view();
-            self.scan(move || op_results(&ops, results, &mut bounded_reads(view))).await
-        };
-
-        // The transaction is applied, so any error must say that only its result is lost.
-        let results = reading.await.map_err(|error| error.after_write(revision))?;
-        Ok(TxnResult { succeeded, revision, results })
-    }
 }
 
 impl LocalSnapshot {
@@ -582,73 +566,4 @@ fn result_of(outcome: Outcome) -> Result<WriteResult, Error> {
         Outcome::Rejected(rejection) => WriteResult::Rejected(rejection.into()),
         other => return Err(unexpected(&other)),
     })
-}
-
-/// Returns the highest revision at which a value must still be read. The outcome of such a get is
-/// `GotAt`, which has that revision in place of the value.
-fn latest_read(results: &[OpOutcome]) -> Option<Revision> {
-    let revisions = results.iter().filter_map(|result| match result {
-        OpOutcome::GotAt(revision) => Some(*revision),
-        OpOutcome::Txn { results, .. } => latest_read(results),
-        _ => None,
-    });
-    revisions.max()
-}
-
-/// Reads a key at a revision.
-type ReadAt<'a> = &'a mut dyn FnMut(&Bytes, Revision) -> Result<Option<KeyValue>, Error>;
-
-/// Returns a function that reads keys at revisions, up to the bytes that a command may return.
-///
-/// The state machine has checked that bound, but perhaps for other keys: a reused request id gets
-/// the outcome of the first transaction that had it. Without a second check, a client could read
-/// any amount by repeating the id of small gets with the keys of large values.
-fn bounded_reads(view: View) -> impl FnMut(&Bytes, Revision) -> Result<Option<KeyValue>, Error> {
-    let mut bytes = 0;
-    move |key, at| {
-        let found = LocalSnapshot::of(view.clone(), at)?.get(key)?;
-        bytes += found.as_ref().map_or(0, |found| found.value.len());
-        if bytes > RETURNED_BYTES_MAX { Err(reused_request_id()) } else { Ok(found) }
-    }
-}
-
-/// Combines the operations of a branch with their outcomes.
-fn op_results(
-    ops: &[RawOp],
-    outcomes: Vec<OpOutcome>,
-    read: ReadAt,
-) -> Result<Vec<OpResult>, Error> {
-    if ops.len() != outcomes.len() {
-        return Err(reused_request_id());
-    }
-
-    let results = ops.iter().zip(outcomes).map(|(op, outcome)| {
-        Ok(match (op, outcome) {
-            (RawOp::Get { .. }, OpOutcome::Got(found)) => OpResult::Get(found),
-            (RawOp::Get { key }, OpOutcome::GotAt(revision)) => OpResult::Get(read(key, revision)?),
-            (
-                RawOp::Put { .. } | RawOp::PutExpiring { .. },
-                OpOutcome::Put { version, previous },
-            ) => OpResult::Put { version, previous },
-            (RawOp::Add { .. }, OpOutcome::Added(value)) => OpResult::Add { value },
-            (RawOp::Delete { .. } | RawOp::LeaveQueue { .. }, OpOutcome::Deleted { previous }) => {
-                OpResult::Delete { existed: previous.is_some() }
-            }
-            (
-                RawOp::DeleteRange { .. } | RawOp::DeleteRangeWithLocks { .. },
-                OpOutcome::DeletedRange { deleted },
-            ) => OpResult::DeleteRange { deleted },
-            (RawOp::Txn(inner), OpOutcome::Txn { succeeded, results }) => {
-                let ops = if succeeded { &inner.then } else { &inner.or_else };
-                OpResult::Txn { succeeded, results: op_results(ops, results, read)? }
-            }
-            _ => return Err(reused_request_id()),
-        })
-    });
-    results.collect()
-}
-
-/// Returns the error for an outcome that does not fit its write, and so belongs to another one.
-fn reused_request_id() -> Error {
-    Error::invalid_request("this sequence number was used for another request")
 }

@@ -35,6 +35,9 @@ fn assert_nothing_goes_back(before: &Metadata, after: &Metadata) {
     assert!(after.next_value_id >= before.next_value_id, "the next value id goes back");
     assert!(after.clock.millis() >= before.clock.millis(), "the cluster's time goes back");
 
+    let is_lowered = after.service_versions.minimum < before.service_versions.minimum;
+    assert!(!is_lowered, "the minimum version of the service goes back");
+
     // The command that creates the cluster also sets its first version.
     let is_created = before.cluster_id.is_some();
     let goes_back = is_created && after.cluster_version < before.cluster_version;

@@ -5,6 +5,7 @@ use super::corrupt;
 use super::deletions::Deletions;
 use super::revision_times::RevisionTimes;
 use super::rows::{RowReader, put_varint};
+use super::service_versions::ServiceVersions;
 use super::wall_clock::{JUMP_MILLIS_MIN, WallClock};
 use crate::error::StorageError;
 use crate::migration::MigrationState;
@@ -13,6 +14,7 @@ use crate::storage::Result;
 use crate::types::{ClusterId, NodeId, Revision};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The counters of the state machine. A checkpoint stores them as one row.
@@ -35,6 +37,8 @@ pub struct Metadata {
     pub ancestor: Option<ClusterId>,
     /// The version of the commands and formats in use.
     pub cluster_version: u16,
+    /// The versions of the service. From cluster version 4 on.
+    pub service_versions: Arc<ServiceVersions>,
     /// The highest node id handed out.
     pub last_node_id: NodeId,
     /// The versions that were superseded up to this revision are deleted. It is at most the
@@ -110,6 +114,7 @@ impl Default for Metadata {
             cluster_id: None,
             ancestor: None,
             cluster_version: 1,
+            service_versions: Arc::default(),
             last_node_id: NodeId::default(),
             swept_revision: Revision::INITIAL,
             swept_millis: 0,
@@ -255,6 +260,7 @@ impl Metadata {
         self.wall_clock.encode_jumps(&mut out);
         if self.cluster_version >= VERSION_4 {
             put_varint(&mut out, self.wall_lag_millis);
+            self.service_versions.encode(&mut out);
         }
 
         let Self { cluster_id, ancestor, migration, .. } = *self;
@@ -295,6 +301,7 @@ impl Metadata {
         metadata.wall_clock.decode_jumps(&mut reader)?;
         if metadata.cluster_version >= VERSION_4 {
             metadata.wall_lag_millis = reader.varint()?;
+            metadata.service_versions = Arc::new(ServiceVersions::decode(&mut reader)?);
         }
 
         let Lineage { cluster_id, ancestor, migration } =

@@ -44,6 +44,7 @@ pub mod quotas;
 pub(crate) mod rebuild;
 pub mod revision_times;
 pub mod rows;
+pub mod service_versions;
 pub mod session;
 pub mod settings;
 pub mod values;

@@ -318,6 +318,8 @@ impl SharedState {
 /// [`StateReader`].
 pub struct State {
     shared: Arc<SharedState>,
+    /// See [`serve_version`](Self::serve_version).
+    service_version: Option<u32>,
     _checkpoint_timer: AbortOnDrop,
 }
 
@@ -386,7 +388,25 @@ impl State {
 
         let supervisor = runtime::Supervisor::new("checkpoint timer", shared.faults.clone());
         let timer = supervisor.spawn(Box::pin(checkpoint_timer::run(Arc::downgrade(&shared))));
-        Ok(Self { shared, _checkpoint_timer: AbortOnDrop::new(timer) })
+        Ok(Self { shared, service_version: None, _checkpoint_timer: AbortOnDrop::new(timer) })
+    }
+
+    /// From now on, makes it a fault to show readers a state whose minimum is above this `version`
+    /// of the service. Such a state may have values that the service cannot read.
+    pub(crate) fn serve_version(&mut self, version: Option<u32>) -> Result<()> {
+        self.service_version = version;
+        self.check_service_version(&self.shared.lock_apply())
+    }
+
+    fn check_service_version(&self, apply: &ApplyState) -> Result<()> {
+        let minimum = apply.state_version.metadata.service_versions.minimum;
+        let Some(version) = self.service_version.filter(|version| *version < minimum) else {
+            return Ok(());
+        };
+
+        let fault = StorageError::ServiceTooOld { minimum, version };
+        self.shared.faults.latch(&fault);
+        Err(fault)
     }
 
     /// Applies a batch of entries, the last of which is at `position`. Returns an outcome for each
@@ -404,6 +424,7 @@ impl State {
         let outcomes =
             runtime::catch_panic("the state machine", || apply.apply_batch(entries, position))
                 .inspect_err(|error| shared.faults.latch(error))?;
+        self.check_service_version(&apply)?;
         apply.dirty_since.get_or_insert_with(runtime::now);
 
         shared.publish(&mut apply);
@@ -484,6 +505,7 @@ impl State {
         // The new core allows checkpoints again.
         let mut apply = shared.lock_apply();
         *apply = loaded;
+        self.check_service_version(&apply)?;
         shared.publish(&mut apply);
 
         // A snapshot has no changes of leases, so whoever follows them must start over.

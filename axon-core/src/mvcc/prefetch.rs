@@ -107,6 +107,7 @@ fn collect_keys(command: Command, keys: &mut Vec<Bytes>) {
         }
         Command::Authorized(wrapper) => collect_keys(*wrapper.command, keys),
         Command::Strict(wrapper) => collect_keys(*wrapper.command, keys),
+        Command::Versioned(wrapper) => collect_keys(*wrapper.command, keys),
         Command::Idempotent(wrapper) => collect_keys(*wrapper.command, keys),
         _ => {}
     }
@@ -125,7 +126,9 @@ fn collect_txn_keys(txn: Txn, keys: &mut Vec<Bytes>) {
             | RawOp::Delete { key }
             | RawOp::LeaveQueue { key } => keys.push(key),
             RawOp::Txn(inner) => collect_txn_keys(*inner, keys),
-            RawOp::DeleteRange { .. } | RawOp::DeleteRangeWithLocks { .. } => {}
+            RawOp::Range { .. }
+            | RawOp::DeleteRange { .. }
+            | RawOp::DeleteRangeWithLocks { .. } => {}
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::access::Access;
 use crate::error::StorageError;
 use crate::machine::commands::{HashComparison, LoggedCommand, Outcome};
 use crate::machine::quotas::QuotaTracker;
+use crate::machine::service_versions::ServiceVersions;
 use crate::machine::settings::StoredSettings;
 use crate::machine::{self, Metadata};
 use crate::runtime::{FaultLatch, lock, read_lock};
@@ -208,6 +209,11 @@ impl StateReader {
     /// Returns the cluster version after the last applied batch.
     pub(crate) fn cluster_version(&self) -> u16 {
         self.shared.state_version().metadata.cluster_version
+    }
+
+    /// Returns the versions of the service after the last applied batch.
+    pub(crate) fn service_versions(&self) -> Arc<ServiceVersions> {
+        self.shared.state_version().metadata.service_versions.clone()
     }
 
     /// Reports whether `id` belongs to a joining node that holds `nonce`.

@@ -53,7 +53,8 @@ pub(crate) async fn start_raft(
         let config = config.clone();
         move || State::open(store, durable_receiver, config)
     };
-    let state = runtime::blocking(open_state).await?;
+    let mut state = runtime::blocking(open_state).await?;
+    state.serve_version(config.service_version).map_err(|fault| fault.halt_cause())?;
 
     // From here on, a panic in any task that is spawned becomes a fault, which halts the replica.
     let faults = state.reader().fault_latch().clone();
@@ -64,8 +65,10 @@ pub(crate) async fn start_raft(
     // openraft applies the committed entries while it starts, and keeps only the text of an error.
     if started.is_err() {
         checkpointer.close().await;
-        if let Some(damage) = faults.check().err().filter(StorageError::is_corrupt) {
-            return Err(damage.into());
+        match faults.check() {
+            Err(damage) if damage.is_corrupt() => return Err(damage.into()),
+            Err(fault @ StorageError::ServiceTooOld { .. }) => return Err(fault.halt_cause()),
+            _ => {}
         }
     }
     started

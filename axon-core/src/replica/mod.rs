@@ -6,8 +6,8 @@
 //!
 //! * [`context`] has the parts that all subjects share.
 //! * [`health`] judges this replica, and [`client`] writes and reads if that allows it.
-//! * The other subjects: [`membership`], [`expiry`], [`backups`], [`space`], [`integrity`] and
-//!   [`settings`].
+//! * The other subjects: [`membership`], [`expiry`], [`backups`], [`space`], [`integrity`],
+//!   [`settings`] and [`service_version`].
 //! * [`server`] routes the requests of peers to them, and [`end`] waits until the replica cannot go
 //!   on.
 //! * [`start`] builds a replica, and lists its tasks. Start reading there.
@@ -21,6 +21,7 @@ pub(crate) mod health;
 pub(crate) mod integrity;
 pub(crate) mod membership;
 mod server;
+pub(crate) mod service_version;
 mod settings;
 mod space;
 pub(crate) mod start;

@@ -168,6 +168,7 @@ impl Replica {
             Some(
                 PeerRequest::Join(_)
                 | PeerRequest::Replace(_)
+                | PeerRequest::JoinAtMinimum { .. }
                 | PeerRequest::Claim(_)
                 | PeerRequest::Lineage,
             ) => Ok(()),
@@ -198,7 +199,7 @@ impl Replica {
             PeerRequest::CompareEntry(vote, digest) => raft_server.compare(peer, vote, digest),
 
             // Membership
-            PeerRequest::Join(_) | PeerRequest::Replace(_) => {
+            PeerRequest::Join(_) | PeerRequest::Replace(_) | PeerRequest::JoinAtMinimum { .. } => {
                 Box::pin(requests::join(context, client, changes, peer, request)).await
             }
             PeerRequest::Release(id) => requests::release(context, changes, id).await,

@@ -23,7 +23,7 @@ use super::membership::leader_finder::LeaderFinder;
 use super::membership::queue::{ChangeQueue, MembershipChange};
 use super::membership::{announce, coordinator, leadership, seeds};
 use super::space::{compaction, disk, purge};
-use super::{Replica, server, settings};
+use super::{Replica, server, service_version, settings};
 use crate::config::Config;
 use crate::error::Error;
 use crate::mvcc::watch::Hub;
@@ -161,6 +161,7 @@ impl InactiveReplica {
         tasks.spawn("compaction", compaction::run(context.clone(), writer.clone()));
         tasks.spawn("idempotency keys", idempotency_keys::run(context.clone(), writer.clone()));
         tasks.spawn("settings", settings::run(context.clone(), writer.clone()));
+        tasks.spawn("service version", service_version::run(context.clone(), client.clone()));
 
         // Integrity
         tasks.spawn("state comparison", compare::run(context.clone(), client.clone()));

@@ -175,6 +175,14 @@ pub struct Status {
     pub halted: Option<String>,
     /// The version of Axon that it runs.
     pub version: String,
+    /// The version of its service, as the cluster has recorded it. Absent for `axon-server`, and
+    /// while no member has stated a version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "client", schema(nullable = false))]
+    pub service_version: Option<u32>,
+    /// The cluster's minimum version of the service.
+    #[serde(default)]
+    pub minimum_service_version: u32,
 }
 
 impl Status {
@@ -345,6 +353,11 @@ pub struct PeerStatus {
     pub round_trip: Option<Duration>,
     /// Why it cannot be reached. It may still be alive on a connection that was opened earlier.
     pub error: Option<String>,
+    /// The version of its service, as the cluster has recorded it. Absent for `axon-server`, and
+    /// while no member has stated a version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "client", schema(nullable = false))]
+    pub service_version: Option<u32>,
 }
 
 /// A member, as seen by this replica.
@@ -363,6 +376,8 @@ pub struct MemberStatus {
     pub alive: bool,
     /// The Axon version it runs, once it has answered.
     pub version: Option<String>,
+    /// The version of its service: see [`Status::service_version`].
+    pub service_version: Option<u32>,
     /// The last entry that it had applied when it last answered.
     pub applied_index: Option<LogIndex>,
     /// How long ago it last answered; `None` if it has not since this replica started.

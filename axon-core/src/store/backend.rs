@@ -3,9 +3,9 @@
 //! Calls are polled in the backend's [runtime](Backend::runtime), and may be dropped at any await.
 
 use super::{
-    Contention, Counted, Cursor, HeldLeases, KeyValueStream, KeyVersion, LeaseStatus, Listing,
-    Page, PlannedUndo, ReadConsistency, StoredCommit, Undo, WatchStart, Watcher, WriteRequest,
-    WriteResult,
+    Contention, Counted, Cursor, Fetched, HeldLeases, KeyValueStream, KeyVersion, LeaseStatus,
+    Listing, Page, PlannedUndo, ReadConsistency, StoredCommit, Undo, WatchStart, Watcher,
+    WriteRequest, WriteResult,
 };
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime::{self, PendingProbes, TaskRuntime};
@@ -57,6 +57,11 @@ pub(crate) trait Backend: Debug + Send + Sync {
         None
     }
 
+    /// Returns the backend of all keys, if this is that of a namespace.
+    fn without_namespace(&self) -> Option<Arc<dyn Backend>> {
+        None
+    }
+
     /// Waits until the backend has switched to a restored cluster. Only a client ever does.
     async fn restored(&self) {
         std::future::pending::<()>().await;
@@ -73,6 +78,9 @@ pub(crate) trait Backend: Debug + Send + Sync {
 
     /// Reads one key.
     async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>>;
+
+    /// Reads `keys` at one revision.
+    async fn get_many(&self, options: ReadOptions, keys: &[Bytes]) -> Result<Fetched>;
 
     /// Reads a page. With an empty `delimiter` the page has no children. With any other, the range
     /// must be a prefix.
@@ -206,6 +214,8 @@ pub(crate) struct PinnedState {
     pub(crate) revision: Revision,
     /// See [`ReadOptions::expired_upto`].
     pub(crate) expired_upto: u64,
+    /// The minimum version of the service.
+    pub(crate) minimum_version: u32,
     /// The backend for the reads of the snapshot.
     pub(crate) backend: Arc<dyn Backend>,
 }

@@ -63,7 +63,11 @@ impl Store {
         for batch_index in 0.. {
             // After the first batch, an error must tell the caller that some keys are gone.
             let with_progress = |error: Error| {
-                if batch_index == 0 { error } else { error.after_batch(total.revision) }
+                if batch_index == 0 {
+                    error
+                } else {
+                    error.after_batch(total.revision, total.deleted)
+                }
             };
 
             let result = match self.write_batch_with_retries(&write, batch_index).await {
@@ -88,8 +92,8 @@ impl Store {
     }
 
     /// Applies one batch. Any batch but the first is retried while the store is overloaded, because
-    /// giving up would leave the delete partly applied.
-    async fn write_batch_with_retries(
+    /// giving up would leave the write partly applied.
+    pub(super) async fn write_batch_with_retries(
         &self,
         write: &Write,
         batch_index: u32,

@@ -22,7 +22,9 @@
 // rustdoc lists the methods in the order of these modules, and blank lines keep rustfmt from
 // sorting them.
 mod basics;
+mod batches;
 mod conditional;
+mod namespace;
 mod ops;
 mod optimistic;
 mod put;
@@ -53,6 +55,7 @@ mod write;
 
 pub use backend::QueuePart;
 pub(crate) use backend::{Backend, Deadline, LeaseOp, PinnedState, RangeRead, ReadOptions};
+pub use batches::{Fetched, WrittenMany};
 pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
@@ -65,6 +68,8 @@ pub use ops::{Compare, Expiry, Op};
 pub(crate) use optimistic::Contention;
 pub use optimistic::{PendingPut, RESULT_BYTES_MAX, Transacted, Transaction};
 pub use put::PutRequest;
+#[cfg(feature = "replica")]
+pub(crate) use query::check_page_limit;
 pub use query::{
     Child, Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query, ReadOnly,
     WholeRange,
@@ -143,6 +148,10 @@ pub struct Store {
     host: Option<HostRuntime>,
     /// Set by [`wait_for_cluster`](Self::wait_for_cluster).
     cluster_wait: Duration,
+    /// Set by `for_service_version`.
+    service_version: Option<u32>,
+    /// The prefix that the backend adds to each key: see [`namespace`](Self::namespace).
+    namespace: Bytes,
 }
 
 /// The keys that a read of the current state has left out, because their deadlines had passed. The
@@ -179,6 +188,8 @@ impl Store {
             hidden: None,
             host: None,
             cluster_wait: Duration::ZERO,
+            service_version: None,
+            namespace: Bytes::new(),
         }
     }
 
@@ -377,6 +388,7 @@ impl Store {
                 .map(|key| IdempotencyKey { key, batch_index }),
             id: None,
             lock_id: None,
+            service_version: self.service_version,
             is_lenient: self.is_lenient,
             timeout: self.timeout,
         }

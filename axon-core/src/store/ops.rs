@@ -88,6 +88,15 @@ impl Op {
         Self(RawOp::get(key))
     }
 
+    /// Reads the first `limit` keys of `range`, in order: at least 1, and at most
+    /// [`LIMIT_MAX`](crate::limits::LIMIT_MAX).
+    ///
+    /// Put it before the operations that change keys in `range`. After one of them, the transaction
+    /// fails with [`Rejection::RangeAfterWrite`](crate::Rejection::RangeAfterWrite).
+    pub fn range(range: impl Into<KeyRange>, limit: usize) -> Self {
+        Self(RawOp::Range { range: range.into(), limit: limit as u64 })
+    }
+
     /// Stores `value` under `key`, which then does not expire.
     pub fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
         Self(RawOp::put(key, value))

@@ -7,7 +7,8 @@
 
 use super::stream::ReadLimits;
 use super::{Cursor, DeletedRange, KeyValueStream, RangeRead, Store, Watch, check_limit};
-use crate::error::{ConfigError, Error, Limit, Rejection};
+use crate::error::{ConfigError, Error, Limit};
+use crate::txn::at_most;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -293,7 +294,7 @@ impl<S> Query<S> {
     ///
     /// # Errors
     /// [`Error::Compacted`] once the listing's revision is compacted,
-    /// [`Error::FutureRevision`], [`Error::BadCursor`]; [`Rejection::TooMany`] for a limit beyond
+    /// [`Error::FutureRevision`], [`Error::BadCursor`]; [`Rejection::TooMany`](crate::Rejection::TooMany) for a limit beyond
     /// [`LIMIT_MAX`], and [`Error::Config`] for one of 0.
     ///
     /// ```
@@ -425,13 +426,7 @@ impl<S> Query<S> {
         read.limit = limits.items.unwrap_or(LIMIT_DEFAULT);
         read.bytes_max = limits.bytes.map_or(PAGE_BYTES_MAX, |bytes| bytes.min(PAGE_BYTES_MAX));
 
-        check_limit(read.limit)?;
-        if read.limit > LIMIT_MAX {
-            return Err(
-                Rejection::TooMany { what: Limit::PageItems, limit: LIMIT_MAX as u64 }.into()
-            );
-        }
-
+        check_page_limit(read.limit)?;
         store.runtime().run(store.backend.list(store.read_options(at), &read, delimiter)).await
     }
 }
@@ -507,6 +502,12 @@ impl Query<WholeRange> {
     pub fn watch(self) -> Watch {
         Watch::new(self.store, self.read.range)
     }
+}
+
+/// Checks the number of keys that one read may return.
+pub(crate) fn check_page_limit(limit: usize) -> Result<(), Error> {
+    check_limit(limit)?;
+    Ok(at_most(Limit::PageItems, limit, LIMIT_MAX)?)
 }
 
 fn invalid(setting: &'static str, reason: &str) -> Error {

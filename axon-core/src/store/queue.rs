@@ -20,9 +20,10 @@
 //! * A queue is read from an index (`machine/lock_keys.rs`), so data below its name costs nothing.
 //! * Values are read only for those who ask for them, so large ones do not slow the queue down.
 
+use super::write::scoped_key;
 use super::{
-    Compare, Expiry, Lease, Op, OpResult, PAGE_BYTES_MAX, Page, QueuePart, RETRY_KEY_PREFIX, Store,
-    Transaction, TxnRequest, TxnResult,
+    Compare, Expiry, Lease, Op, OpResult, PAGE_BYTES_MAX, Page, QueuePart, Store, Transaction,
+    TxnRequest, TxnResult,
 };
 use crate::error::{Error, ErrorOutcome, Limit, Rejection, check_len};
 use crate::runtime;
@@ -33,7 +34,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 use tokio::time::Instant;
-use xxhash_rust::xxh3::xxh3_128;
 
 /// The default time to live of the lease of a lock key.
 pub(super) const TTL_DEFAULT: Duration = Duration::from_secs(10);
@@ -157,8 +157,7 @@ impl QueueRequest {
         };
 
         // The grant does not name the queue, so its key does: two queues never share a lease.
-        let kind = if key.starts_with(RETRY_KEY_PREFIX.as_bytes()) { RETRY_KEY_PREFIX } else { "" };
-        let key_in_queue = format!("{kind}{:032x}{:032x}", xxh3_128(&self.name), xxh3_128(key));
+        let key_in_queue = scoped_key(&self.name, key);
         self.store.with_idempotency_key(key_in_queue)?.joint_lease(self.ttl).await
     }
 
@@ -383,6 +382,7 @@ impl LockKey {
 
     /// Lets `transaction` commit only while the lock key exists.
     pub(super) async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
+        transaction.check_namespace(&self.store);
         match transaction.get(&self.key).await? {
             Some(lock_key) if self.matches(&lock_key) => Ok(()),
             _ => Err(Error::not_held(self.token)),

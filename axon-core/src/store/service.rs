@@ -1,7 +1,7 @@
-//! How a [`Store`] follows the life of its service: it may start before the cluster, and it may
-//! hang.
+//! How a [`Store`] follows the life of its service: it may start before the cluster, it may
+//! hang, and it has versions.
 
-use super::{Deadline, Store};
+use super::{Deadline, ReadConsistency, Store};
 use crate::error::{Error, ErrorKind};
 use crate::runtime::{Backoff, HostGone, HostRuntime, TIMEOUT_MAX};
 use std::time::Duration;
@@ -9,8 +9,54 @@ use std::time::Duration;
 /// The delay before a cluster that is unavailable is asked again.
 const BACKOFF: Backoff =
     Backoff { min: Duration::from_millis(50), max: Duration::from_millis(500) };
+/// How often a wait for the minimum version reads it.
+const MINIMUM_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Store {
+    /// Reads the cluster's minimum version of your service: 0 until
+    /// `Cluster::raise_minimum_version` is called.
+    ///
+    /// The minimum is never lowered, and no older member or client is served. So once it has reached
+    /// a version, you can write what only that version can read. If a write must happen only *below*
+    /// a version, use [`Transaction::minimum_version`](super::Transaction::minimum_version).
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn minimum_version(&self) -> Result<u32, Error> {
+        Ok(self.snapshot().await?.minimum_version)
+    }
+
+    /// Waits until the [minimum](Self::minimum_version) is at least `version`, through any outage.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// Those of [`get`](Self::get) that do not pass, such as [`Error::ServiceTooOld`].
+    pub async fn wait_for_minimum_version(&self, version: u32) -> Result<(), Error> {
+        // A stale minimum only ends the wait later, so the leader is not asked.
+        let store = self.with_consistency(ReadConsistency::Local);
+        let waiting = async {
+            loop {
+                match store.minimum_version().await {
+                    Ok(minimum) if minimum >= version => return Ok(()),
+                    Err(error) if !error.is_transient() => return Err(error),
+                    _ => tokio::time::sleep(MINIMUM_INTERVAL).await,
+                }
+            }
+        };
+        self.runtime().run(waiting).await
+    }
+
+    /// Returns a handle for a client that has stated this `version` of the service. Its writes are
+    /// rejected once the minimum is higher. The caller must check its reads.
+    #[cfg(any(feature = "serve", feature = "testing"))]
+    #[doc(hidden)]
+    pub fn for_service_version(&self, version: u32) -> Self {
+        Self { service_version: Some(version), ..self.clone() }
+    }
+
     /// Returns a handle whose [`lease`](Self::lease), [`register`](Self::register) and
     /// [`live`](super::Typed::live) try again for up to `limit` while the cluster is
     /// [unavailable](ErrorKind::Unavailable): it does not exist yet, or has no quorum. With

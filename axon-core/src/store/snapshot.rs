@@ -1,6 +1,6 @@
 //! Snapshots: consistent reads of the current or an earlier revision.
 
-use super::{PinnedState, Query, ReadOptions, Store, check_limit};
+use super::{Fetched, PinnedState, Query, ReadOptions, Store, check_limit};
 use crate::error::Error;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use std::sync::Arc;
@@ -17,6 +17,8 @@ pub struct Snapshot {
     /// A handle whose backend is pinned to `revision`.
     store: Store,
     revision: Revision,
+    /// See [`PinnedState::minimum_version`].
+    pub(super) minimum_version: u32,
 }
 
 /// A current or past version of a key.
@@ -44,8 +46,10 @@ impl KeyVersion {
 impl Snapshot {
     pub(super) async fn take(store: &Store, at: Option<Revision>) -> Result<Self, Error> {
         let pinning = store.backend.clone().pin(store.read_options(at));
-        let PinnedState { revision, expired_upto, backend } = store.runtime().run(pinning).await?;
-        Ok(Self { store: Store { backend, ..store.hiding(revision, expired_upto) }, revision })
+        let PinnedState { revision, expired_upto, minimum_version, backend } =
+            store.runtime().run(pinning).await?;
+        let store = Store { backend, ..store.hiding(revision, expired_upto) };
+        Ok(Self { store, revision, minimum_version })
     }
 
     pub(super) fn store(&self) -> &Store {
@@ -68,6 +72,19 @@ impl Snapshot {
         let key = key.as_ref();
         self.store.check_key(key)?;
         self.store.runtime().run(self.store.backend.get(self.read_options(), key)).await
+    }
+
+    /// Reads several keys, like [`Store::get_many`].
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::get`].
+    pub async fn get_many(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Fetched, Error> {
+        self.store.fetch(Some(self.revision), keys.into_iter().map(key_bytes).collect()).await
     }
 
     /// Creates a query that reads the keys of the snapshot that start with `prefix`.

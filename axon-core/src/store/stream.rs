@@ -44,6 +44,16 @@ impl KeyValueStream {
         Self { revision, key_values, runtime }
     }
 
+    /// Passes each key-value to `edit` before it is returned.
+    pub(super) fn edited(mut self, edit: impl Fn(&mut KeyValue) + Send + 'static) -> Self {
+        let edited = move |mut item| {
+            edit(&mut item);
+            item
+        };
+        self.key_values = self.key_values.map_ok(edited).boxed();
+        self
+    }
+
     /// Ends the stream where `limits` would end a page.
     pub(super) fn limited(mut self, limits: ReadLimits) -> Self {
         if let Some(items) = limits.items {

@@ -94,6 +94,14 @@ pub enum OpResult {
         /// One for each operation of the branch that was applied, in order.
         results: Vec<OpResult>,
     },
+    /// The first keys of the range.
+    #[non_exhaustive]
+    Range {
+        /// The key-values, in order.
+        items: Vec<KeyValue>,
+        /// Whether the range has further keys.
+        more: bool,
+    },
 }
 
 constructors! {
@@ -102,6 +110,7 @@ constructors! {
         add => Add { value: i64 }
         delete => Delete { existed: bool }
         delete_range => DeleteRange { deleted: u64 }
+        range => Range { items: Vec<KeyValue>, more: bool }
         txn => Txn { succeeded: bool, results: Vec<Self> }
     }
 }

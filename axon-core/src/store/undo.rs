@@ -266,7 +266,9 @@ impl UndoPlan {
                 Ok(Committed::Now(transacted)) => transacted,
                 Ok(Committed::Earlier(_)) => unreachable!("an undo cannot have an idempotency key"),
                 Err(error) if done.restore.is_empty() => return Err(error),
-                Err(error) => return Err(error.after_batch(done.revision)),
+                Err(error) => {
+                    return Err(error.after_batch(done.revision, done.restore.len() as u64));
+                }
             };
 
             let mut results = batch.iter().zip(&reasons);

@@ -1,6 +1,6 @@
 //! Writes and their results as data: what passes between a [`Store`](super::Store) and a replica.
 
-use super::TxnResult;
+use super::{RETRY_KEY_PREFIX, TxnResult};
 use crate::error::Error;
 use crate::txn::{AdvisoryLock, Commit, RawExpiry, Txn};
 use crate::types::{KeyRange, LeaseId, RequestId, Revision};
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// What a put did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,10 +135,28 @@ pub struct WriteRequest {
     pub id: Option<RequestId>,
     /// The id of the writer's own [advisory lock](AdvisoryLock), for which the write does not wait.
     pub lock_id: Option<u64>,
+    /// The version of the service for which the write is made. It is rejected once the cluster's
+    /// minimum is higher.
+    pub service_version: Option<u32>,
     /// See [`Store::lenient`](super::Store::lenient).
     pub is_lenient: bool,
     /// How long the write may take.
     pub timeout: Duration,
+}
+
+impl WriteRequest {
+    /// Also rejects the write once the cluster's minimum is above `version`, if that is given.
+    #[must_use]
+    pub fn for_version(self, version: Option<u32>) -> Self {
+        let service_version = self.service_version.into_iter().chain(version).min();
+        Self { service_version, ..self }
+    }
+}
+
+/// Returns the idempotency key that stands for `key` within `scope`. A retry key stays one.
+pub(super) fn scoped_key(scope: &[u8], key: &[u8]) -> Bytes {
+    let kind = if key.starts_with(RETRY_KEY_PREFIX.as_bytes()) { RETRY_KEY_PREFIX } else { "" };
+    format!("{kind}{:032x}{:032x}", xxh3_128(scope), xxh3_128(key)).into()
 }
 
 /// What the state machine has done with a [`Write`]. A request that is repeated in its session gets

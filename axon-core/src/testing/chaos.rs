@@ -1,6 +1,6 @@
 //! Random faults in a [`TestCluster`], while a test runs.
 
-use super::cluster::{REPLICAS, TestCluster};
+use super::cluster::TestCluster;
 use super::rng::Rng;
 use crate::error::Error;
 use std::time::Duration;
@@ -69,7 +69,8 @@ async fn inject_faults(
 ) -> Result<Vec<String>, Error> {
     let mut faults = Vec::new();
     loop {
-        let random_replica = rng.below(REPLICAS as u64) as usize;
+        let numbers = cluster.numbers();
+        let random_replica = numbers[rng.below(numbers.len() as u64) as usize];
         let hits_leader = rng.once_in(2) || faults.is_empty();
         let leader = find_leader(&cluster).unwrap_or(random_replica);
         let victim = if hits_leader { leader } else { random_replica };
@@ -112,7 +113,7 @@ async fn pause(millis: u64, stopped: &mut oneshot::Receiver<()>) {
 
 /// Returns the number of a replica that considers itself the leader.
 fn find_leader(cluster: &TestCluster) -> Option<usize> {
-    (0..REPLICAS).find(|number| {
+    cluster.numbers().into_iter().find(|number| {
         let Ok(status) = cluster.replica(*number).status() else { return false };
         status.leader.is_some_and(|leader| leader.id == status.node_id)
     })

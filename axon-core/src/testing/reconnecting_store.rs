@@ -1,13 +1,13 @@
-//! The backend of [`TestCluster::store`](super::TestCluster::store): one replica, through all its
-//! restarts.
+//! The backend of the stores and clients of a [`TestCluster`](super::TestCluster), which outlive
+//! the restarts of its replicas.
 
 use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind, ErrorOutcome};
 use crate::runtime::{PendingProbes, TaskRuntime};
 use crate::store::{
-    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadOptions, StoredCommit, Undo,
-    WatchStart, Watcher, WriteRequest, WriteResult,
+    Backend, Contention, Counted, Deadline, Fetched, KeyValueStream, KeyVersion, LeaseOp,
+    LeaseStatus, Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadOptions,
+    StoredCommit, Undo, WatchStart, Watcher, WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision};
 use crate::watch::Interest;
@@ -22,29 +22,52 @@ type Result<T> = std::result::Result<T, Error>;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Passes each call to the replica that runs under a number, or waits for one.
+/// Passes each call to the replica that is chosen at that moment, or waits until that one runs.
 ///
 /// To its callers, a replica that has stopped is only unavailable.
 #[derive(Clone)]
 pub(super) struct ReconnectingStore {
-    /// Returns the replica as it was started last.
+    /// Chooses the replica.
     pub(super) replica: Arc<dyn Fn() -> Cluster + Send + Sync>,
-    /// The backend of a snapshot, which stays with the replica that made it.
-    pub(super) pinned: Option<Arc<dyn Backend>>,
+    /// The source of a snapshot, which stays with the replica that made it.
+    pub(super) pinned: Option<Source>,
+    /// The version of the service that a client has stated.
+    pub(super) service_version: Option<u32>,
     pub(super) contention: Arc<Contention>,
     pub(super) runtime: TaskRuntime,
 }
 
 opaque_debug!(ReconnectingStore);
 
+/// Where a call goes.
+#[derive(Clone)]
+pub(super) struct Source {
+    replica: Cluster,
+    backend: Arc<dyn Backend>,
+    service_version: Option<u32>,
+}
+
+impl Source {
+    /// Passes a `result` on, unless the client is too old for what the replica has applied.
+    fn screen<T>(&self, result: Result<T>) -> Result<T> {
+        let checked = result.and_then(|value| match self.service_version {
+            Some(version) => self.replica.check_client_version(version).map(|()| value),
+            None => Ok(value),
+        });
+        checked.map_err(unavailable)
+    }
+}
+
 impl ReconnectingStore {
-    /// Waits until the replica runs. Returns its backend, and what is left of `timeout`.
-    async fn running(&self, timeout: Duration) -> Result<(Arc<dyn Backend>, Duration)> {
+    /// Waits until the replica runs. Returns it, and what is left of `timeout`.
+    async fn running(&self, timeout: Duration) -> Result<(Source, Duration)> {
         let deadline = Deadline::after(timeout);
         loop {
             let replica = (self.replica)();
             let Some(cause) = replica.readiness().err().filter(has_stopped) else {
-                return Ok((replica.backend(), deadline.left()));
+                let backend = replica.backend();
+                let source = Source { replica, backend, service_version: self.service_version };
+                return Ok((source, deadline.left()));
             };
 
             deadline.check().map_err(|_| unavailable(cause))?;
@@ -58,16 +81,26 @@ impl ReconnectingStore {
         options: ReadOptions,
         read: impl FnOnce(Arc<dyn Backend>, ReadOptions) -> F,
     ) -> Result<T> {
-        let (backend, timeout) = match &self.pinned {
+        self.read_with_source(options, read).await.map(|(value, _)| value)
+    }
+
+    async fn read_with_source<T, F: Future<Output = Result<T>>>(
+        &self,
+        options: ReadOptions,
+        read: impl FnOnce(Arc<dyn Backend>, ReadOptions) -> F,
+    ) -> Result<(T, Source)> {
+        let (source, timeout) = match &self.pinned {
             Some(pinned) => (pinned.clone(), options.timeout),
             None => self.running(options.timeout).await?,
         };
-        read(backend, ReadOptions { timeout, ..options }).await.map_err(unavailable)
+        let result = read(source.backend.clone(), ReadOptions { timeout, ..options }).await;
+        Ok((source.screen(result)?, source))
     }
 }
 
 fn has_stopped(error: &Error) -> bool {
-    error.kind() == ErrorKind::Stopped
+    let is_refusal = matches!(error, Error::ServiceTooOld { is_replica: false, .. });
+    error.kind() == ErrorKind::Stopped && !is_refusal
 }
 
 /// Turns the error of a replica that has stopped into one that passes.
@@ -106,8 +139,8 @@ impl Backend for ReconnectingStore {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        let (backend, timeout) = self.running(request.timeout).await?;
-        backend.write(WriteRequest { timeout, ..request }).await.map_err(|error| {
+        let (source, timeout) = self.running(request.timeout).await?;
+        source.backend.write(WriteRequest { timeout, ..request }).await.map_err(|error| {
             if has_stopped(&error) && error.outcome() == ErrorOutcome::Unknown {
                 Error::indeterminate(unavailable(error))
             } else {
@@ -121,13 +154,18 @@ impl Backend for ReconnectingStore {
     }
 
     async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<PinnedState> {
-        let state = self.read(options, Backend::pin).await?;
-        let backend = Arc::new(Self { pinned: Some(state.backend), ..(*self).clone() });
+        let (state, source) = self.read_with_source(options, Backend::pin).await?;
+        let pinned = Some(Source { backend: state.backend, ..source });
+        let backend = Arc::new(Self { pinned, ..(*self).clone() });
         Ok(PinnedState { backend, ..state })
     }
 
     async fn get(&self, options: ReadOptions, key: &[u8]) -> Result<Option<KeyValue>> {
         self.read(options, async |backend, options| backend.get(options, key).await).await
+    }
+
+    async fn get_many(&self, options: ReadOptions, keys: &[Bytes]) -> Result<Fetched> {
+        self.read(options, async |backend, options| backend.get_many(options, keys).await).await
     }
 
     async fn list(
@@ -167,8 +205,9 @@ impl Backend for ReconnectingStore {
         start: WatchStart,
     ) -> Result<Watcher> {
         let watch = |backend: Arc<dyn Backend>, options| backend.watch(options, interest, start);
-        let watcher = self.read(options, watch).await?;
-        Ok(Watcher { events: watcher.events.map_err(unavailable).boxed(), ..watcher })
+        let (watcher, source) = self.read_with_source(options, watch).await?;
+        let events = watcher.events.map(move |event| source.screen(event)).boxed();
+        Ok(Watcher { events, ..watcher })
     }
 
     async fn history(
@@ -212,8 +251,9 @@ impl Backend for ReconnectingStore {
         ids: &[LeaseId],
         op: LeaseOp,
     ) -> Result<Vec<Option<LeaseStatus>>> {
-        let (backend, timeout) = self.running(timeout).await?;
-        backend.lease_times(timeout, ids, op).await.map_err(unavailable)
+        let (source, timeout) = self.running(timeout).await?;
+        source.screen(Ok(()))?;
+        source.backend.lease_times(timeout, ids, op).await.map_err(unavailable)
     }
 
     async fn lease_ids(

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::store::{
     Deleted, DeletedRange, IdempotencyKey, QueuePart, ReadConsistency, Write, WriteResult, Written,
 };
-use crate::txn::{AdvisoryLock, Commit, RawOp, Read};
+use crate::txn::{AdvisoryLock, Commit, OPERATIONS_MAX, RawOp, Read};
 use crate::types::{LeaseId, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,8 @@ use utoipa::ToSchema;
 
 /// The most calls in a request.
 pub const CALLS_MAX: usize = 1_024;
+/// The most keys in a `get_many`.
+pub const KEYS_MAX: usize = OPERATIONS_MAX;
 /// The longest request: more than the largest command takes as JSON.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 
@@ -44,6 +46,8 @@ pub struct BatchCall {
     pub idempotency_key: Option<IdempotencyKey>,
     /// The id of the write's own advisory lock.
     pub lock_id: Option<u64>,
+    /// The version of the service for which a write is made.
+    pub service_version: Option<u32>,
 }
 
 /// What a [`BatchCall`] does.
@@ -51,6 +55,8 @@ pub struct BatchCall {
 pub enum BatchAction {
     /// Reads a key.
     Get(Bytes),
+    /// Reads keys at one revision.
+    GetMany(Vec<Bytes>),
     /// Returns the revision that a read would see.
     Snapshot,
     /// Reads the keys in the queue of a lock or an election.
@@ -76,6 +82,7 @@ impl BatchCall {
             id: None,
             idempotency_key: None,
             lock_id: None,
+            service_version: None,
         }
     }
 
@@ -132,6 +139,10 @@ pub struct CallRequest {
     /// For a write: the `id` of its own `advisory_lock`, for which it does not wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     advisory_lock: Option<u64>,
+    /// For a write: fails with `service_too_old` if the cluster's minimum version of the service is
+    /// higher than this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_version: Option<u32>,
 }
 
 /// The number of a write in a session.
@@ -172,6 +183,12 @@ enum ActionRequest {
     /// Reads a key.
     #[schema(value_type = KeyRequest)]
     Get(Strict<KeyRequest>),
+    /// Reads up to 512 keys at one revision.
+    GetMany {
+        #[serde(deserialize_with = "bounded_list")]
+        #[schema(value_type = Vec<KeyRequest>)]
+        keys: Vec<Strict<KeyRequest>>,
+    },
     /// Returns the revision that a read would see.
     Snapshot {},
     /// Reads the keys in the queue of the lock or the election that the key names, without
@@ -236,8 +253,13 @@ impl Convert for CallRequest {
 
         // A field that has no meaning for the action is an error, rather than being ignored.
         let is_write = matches!(action, BatchAction::Write(_));
-        let takes_revision =
-            matches!(action, BatchAction::Get(_) | BatchAction::Snapshot | BatchAction::Committed);
+        let takes_revision = matches!(
+            action,
+            BatchAction::Get(_)
+                | BatchAction::GetMany(_)
+                | BatchAction::Snapshot
+                | BatchAction::Committed
+        );
         let is_read = takes_revision || matches!(action, BatchAction::LockKeys(..));
         let takes_min_revision = is_read && self.revision.is_none();
         let takes_idempotency = is_write || action == BatchAction::Committed;
@@ -247,6 +269,7 @@ impl Convert for CallRequest {
         check_field("expired_upto", self.expired_upto.as_ref(), self.revision.is_some())?;
         check_field("id", self.id.as_ref(), is_write)?;
         check_field("advisory_lock", self.advisory_lock.as_ref(), is_write)?;
+        check_field("service_version", self.service_version.as_ref(), is_write)?;
         check_field("idempotency", self.idempotency.as_ref(), takes_idempotency)?;
         check_field("batch_index", self.batch_index.as_ref(), self.idempotency.is_some())?;
 
@@ -262,6 +285,7 @@ impl Convert for CallRequest {
                 .idempotency
                 .map(|Strict(key)| IdempotencyKey { key, batch_index }),
             lock_id: self.advisory_lock,
+            service_version: self.service_version,
         })
     }
 
@@ -286,6 +310,7 @@ impl Convert for CallRequest {
             idempotency: idempotency.map(|idempotency| Strict(idempotency.key.clone())),
             batch_index: idempotency.map(|idempotency| idempotency.batch_index),
             advisory_lock: call.lock_id,
+            service_version: call.service_version,
         }
     }
 }
@@ -304,6 +329,12 @@ impl TryFrom<ActionRequest> for BatchAction {
     fn try_from(request: ActionRequest) -> Result<Self, String> {
         Ok(match request {
             ActionRequest::Get(Strict(key)) => Self::Get(key),
+            ActionRequest::GetMany { keys } if keys.len() > KEYS_MAX => {
+                return Err(format!("`get_many` reads at most {KEYS_MAX} keys"));
+            }
+            ActionRequest::GetMany { keys } => {
+                Self::GetMany(keys.into_iter().map(|Strict(key)| key).collect())
+            }
             ActionRequest::Snapshot {} => Self::Snapshot,
             ActionRequest::LockKeys(Strict(name)) => Self::LockKeys(name, QueuePart::All),
             ActionRequest::LockKeysAround { queue: Strict(name), token } => {
@@ -337,6 +368,9 @@ impl From<BatchAction> for ActionRequest {
     fn from(action: BatchAction) -> Self {
         match action {
             BatchAction::Get(key) => Self::Get(Strict(key)),
+            BatchAction::GetMany(keys) => {
+                Self::GetMany { keys: keys.into_iter().map(Strict).collect() }
+            }
             BatchAction::Snapshot => Self::Snapshot {},
             BatchAction::LockKeys(name, QueuePart::All) => Self::LockKeys(Strict(name)),
             BatchAction::LockKeys(name, QueuePart::Around(token)) => {
@@ -412,7 +446,10 @@ impl Convert for CommitRequest {
         });
 
         let writes: Vec<RawOp> = self.writes.into_iter().map(RawOp::from).collect();
-        if writes.iter().any(|op| matches!(op, RawOp::Get { .. } | RawOp::Txn(_))) {
+        if writes
+            .iter()
+            .any(|op| matches!(op, RawOp::Get { .. } | RawOp::Range { .. } | RawOp::Txn(_)))
+        {
             return Err("`writes` may only put, add and delete".into());
         }
 
@@ -453,12 +490,23 @@ pub enum Reply<'a> {
         kv: Option<Envelope<'a>>,
         revision: u64,
     },
+    /// The key-values in the order of the keys; null for one that is absent. The list ends early
+    /// after 4 MiB: ask for the rest with this `revision` and `expired_upto`.
+    GetMany {
+        items: Vec<Option<Envelope<'a>>>,
+        revision: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        expired_upto: Option<u64>,
+    },
     /// The revision that a read would see. If that has keys whose deadlines have passed, the reads
     /// of the snapshot pass `expired_upto` to leave them out.
     Snapshot {
         revision: u64,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         expired_upto: Option<u64>,
+        /// The cluster's minimum version of the service.
+        #[serde(default)]
+        minimum_version: u32,
     },
     /// The lock keys of the queue.
     LockKeys { items: Vec<Envelope<'a>>, revision: u64 },

@@ -24,6 +24,9 @@ use utoipa::ToSchema;
 /// The request header with the id of the cluster that the client expects. A node of another cluster
 /// rejects the request.
 pub const CLUSTER_ID: &str = "x-axon-cluster-id";
+/// The request header with the version of the client's service. A node rejects the request if the
+/// cluster's minimum is higher.
+pub const SERVICE_VERSION: &str = "x-axon-service-version";
 /// The header with the id of a watch on its node.
 pub const WATCH_ID: &str = "x-axon-watch-id";
 /// The media type of JSON documents that are separated by newlines.

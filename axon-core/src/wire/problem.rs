@@ -121,6 +121,9 @@ impl ProblemDocument<'_> {
             "bad_request" => Error::invalid_request(self.detail::<String>("reason")?),
             "not_found" => Error::unknown_member(self.detail::<String>("member")?),
             "upgrade_needed" => Error::upgrade_needed(self.detail("version")?),
+            "service_too_old" => {
+                Error::service_too_old(self.detail("minimum")?, self.detail("version")?)
+            }
             "overloaded" => {
                 let retry_after = millis("retry_after_ms").unwrap_or(Duration::from_millis(50));
                 Error::overloaded(retry_after)

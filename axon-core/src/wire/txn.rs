@@ -288,10 +288,17 @@ impl CompareRequest {
 
 /// An operation: an object with one field, named after the operation.
 #[derive(Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum OpRequest {
     #[schema(value_type = KeyRequest)]
     Get(Strict<KeyRequest>),
+    /// Reads the first `limit` keys of a range, at most 10,000. It must come before the operations
+    /// that change keys in that range.
+    Range {
+        #[schema(value_type = RangeRequest)]
+        keys: Strict<RangeRequest>,
+        limit: u64,
+    },
     #[schema(value_type = PutOpRequest)]
     Put(Strict<PutOpRequest>),
     #[schema(value_type = AddRequest)]
@@ -321,6 +328,7 @@ impl From<OpRequest> for RawOp {
             OpRequest::Put(Strict(PutOp { key, value, expiry })) => {
                 Self::PutExpiring { key, value, expiry }
             }
+            OpRequest::Range { keys: Strict(range), limit } => Self::Range { range, limit },
             OpRequest::Add(Strict((key, amount))) => Self::Add { key, amount },
             OpRequest::Delete(Strict(key)) => Self::delete(key),
             OpRequest::DeleteRange(Strict(range)) => Self::delete_range(range),
@@ -341,6 +349,7 @@ impl From<&RawOp> for OpRequest {
             RawOp::PutExpiring { key, value, expiry } => {
                 Self::Put(Strict(PutOp { key, value, expiry }))
             }
+            RawOp::Range { range, limit } => Self::Range { keys: Strict(range), limit },
             RawOp::Add { key, amount } => Self::Add(Strict((key, amount))),
             RawOp::Delete { key } => Self::Delete(Strict(key)),
             RawOp::DeleteRange { range } => Self::DeleteRange(Strict(range)),
@@ -504,6 +513,11 @@ enum OpAnswer<'a> {
         #[schema(required = true)]
         kv: Option<Envelope<'a>>,
     },
+    Range {
+        items: Vec<Envelope<'a>>,
+        /// Whether the range has further keys.
+        more: bool,
+    },
     Put {
         mod_revision: u64,
         version: u64,
@@ -547,6 +561,9 @@ fn answers(results: &[OpResult], mod_revision: u64) -> Vec<OpAnswer<'_>> {
         OpResult::Put { version, previous } => {
             OpAnswer::Put { mod_revision, version, previous_revision: previous }
         }
+        OpResult::Range { ref items, more } => {
+            OpAnswer::Range { items: items.iter().map(Envelope::new).collect(), more }
+        }
         OpResult::Add { value } => OpAnswer::Add { value },
         OpResult::Delete { existed } => OpAnswer::Delete { deleted: existed.into() },
         OpResult::DeleteRange { deleted } => OpAnswer::DeleteRange { deleted },
@@ -571,6 +588,10 @@ fn into_results(answers: Vec<OpAnswer>) -> Result<Vec<OpResult>, String> {
             OpAnswer::Get { kv } => OpResult::Get(kv.map(Envelope::into_key_value).transpose()?),
             OpAnswer::Put { version, previous_revision: previous, .. } => {
                 OpResult::Put { version, previous }
+            }
+            OpAnswer::Range { items, more } => {
+                let items = items.into_iter().map(Envelope::into_key_value);
+                OpResult::Range { items: items.collect::<Result<_, _>>()?, more }
             }
             OpAnswer::Add { value } => OpResult::Add { value },
             OpAnswer::Delete { deleted } => OpResult::Delete { existed: deleted > 0 },

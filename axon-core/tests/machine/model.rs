@@ -148,7 +148,7 @@ impl MachineModel {
                 OpOutcome::Txn { succeeded, results }
             }
             TxnOp::PutExpiring { .. } => unreachable!("leases have a model of their own"),
-            TxnOp::Add { .. } => unreachable!("not generated"),
+            TxnOp::Add { .. } | TxnOp::Range { .. } => unreachable!("not generated"),
         }
     }
 

@@ -360,6 +360,7 @@ impl Round {
             idempotency_key: None,
             id: None,
             lock_id: None,
+            service_version: None,
             is_lenient: false,
             timeout: DEADLINE,
         };

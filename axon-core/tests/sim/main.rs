@@ -17,6 +17,7 @@
 //! * `twins`: copies that run beside their originals, rolled back disks, and hung machines.
 //! * `scaling`: replicas that come and go with their service, without an operator.
 //! * `deploys`: the same with ephemeral disks, during slow syncs, outages, full disks and crashes.
+//! * `versions`: deploys and rollbacks of a service, while its minimum version is raised.
 //!
 //! Their parts:
 //!
@@ -57,6 +58,7 @@ mod supervisor;
 mod trace;
 mod transport;
 mod twins;
+mod versions;
 mod workloads;
 
 use run::RunReport;
@@ -278,6 +280,11 @@ fn a_cluster_follows_its_service() {
 #[ignore = "slow"]
 fn no_deploy_costs_the_quorum() {
     check_all("with deploys during faults", SEEDS, deploys::run);
+}
+
+#[test]
+fn no_member_below_the_minimum_version_serves() {
+    check_all("with versions of a service", 2, versions::run);
 }
 
 #[test]

@@ -511,6 +511,14 @@ fn version_4() -> Vec<Command> {
         then: vec![RawOp::put_expiring("other/44", "", lease)],
         or_else: vec![RawOp::get("other/44")],
     };
+    let range = RawOp::Range { range: KeyRange::prefix("workers/"), limit: 2 };
+    let record = |id, version| {
+        RecordServiceVersion { id: NodeId(id), version, removed: vec![NodeId(9)] }.into()
+    };
+    let raise = |minimum| {
+        RaiseMinimumVersion { minimum, members: vec![NodeId(1), NodeId(2)], removed: vec![] }.into()
+    };
+    let versioned = |version| Versioned { version, command: Box::new(put("v", "")) }.into();
 
     vec![
         Upgrade { version: 4 }.into(),
@@ -521,5 +529,14 @@ fn version_4() -> Vec<Command> {
         strict(Delete { key: "job/44".into() }.into()),
         strict(txn([RawOp::put_expiring("absent", "", RawExpiry::Keep)])),
         strict(recipe.into()),
+        txn([range.clone()]),
+        txn([RawOp::put("workers/1", ""), range]),
+        record(1, Some(2)),
+        raise(2),
+        record(2, None),
+        raise(2),
+        versioned(1),
+        versioned(2),
+        record(1, Some(1)),
     ]
 }

@@ -156,6 +156,7 @@ fn cluster_routes() -> Vec<Route> {
         cluster::transfer: Operator, Admin, "transfer_leadership";
         cluster::upgrade_status: Monitor, Read;
         cluster::finish_upgrade: Operator, Admin, "finish_upgrade";
+        cluster::raise_minimum_version: Operator, Admin, "raise_minimum_version";
         backup::backup: Backup, Backup, "backup";
         join::list: Admin, Read;
         join::invite: Admin, Admin, "create_invitation";

@@ -10,6 +10,7 @@
 //! | `guard` | rejects cross-site requests; the node's own token |
 //! | `caller` | identifies the sender of a request, and checks its permissions while it runs |
 //! | `passwords` | hashes and verifies passwords, with bounded work |
+//! | `tokens` | makes the tokens of users |
 //! | [`invitation`], [`credentials`], `node_key` | how a node joins without the cluster's secret |
 //! | [`audit`] | the log of sign-ins, refusals and administrative actions |
 
@@ -21,5 +22,6 @@ pub mod invitation;
 pub(crate) mod node_key;
 pub(crate) mod passwords;
 mod private_file;
+pub(crate) mod tokens;
 
 pub use private_file::{describe_owner, read_private};

@@ -173,6 +173,16 @@ impl Passwords {
         }
     }
 
+    /// Reports whether `password` matches `hash`, for a caller that is trusted not to guess.
+    pub(crate) async fn matches(&self, password: String, hash: String) -> bool {
+        let hashing = self.hasher.clone().lock_owned().await;
+        let check = move || {
+            let _hashing = hashing;
+            verify(password.as_bytes(), &hash)
+        };
+        spawn_blocking(check).await.unwrap_or(false)
+    }
+
     /// Returns the hash of a new password, or why it is rejected: it must have at least
     /// `characters_min` characters.
     pub(crate) async fn hash(

@@ -1,8 +1,10 @@
 //! Serves a replica that a service embeds: on a listener of its own, or in the service's router.
 
+mod accounts;
 mod router;
 mod server;
 
+pub use accounts::{Accounts, Permission, Token, User};
 pub use router::router;
 pub use server::{Server, start};
 

@@ -2,9 +2,8 @@
 //! the name of the caller.
 
 use super::Call;
-use crate::auth::caller::unix_seconds;
-use crate::auth::guard::{BearerToken, random_user_token, unauthorized};
-use crate::auth::passwords;
+use crate::auth::guard::unauthorized;
+use crate::auth::{passwords, tokens};
 use crate::net::ClientId;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
@@ -71,7 +70,7 @@ impl Call {
         seconds: u64,
         precondition: Precondition,
     ) -> Result<wire::access::NewToken, Problem> {
-        let (stored, text) = generate_token(user, Some(name), seconds);
+        let (stored, text) = tokens::generate(user, Some(name), seconds);
         self.edit_access(Edit::AddToken(stored.clone()).only(precondition)).await?;
         Ok(self.issued(&stored, text))
     }
@@ -83,18 +82,14 @@ impl Call {
         hash: String,
     ) -> Result<wire::access::NewToken, Problem> {
         let author = Author::Password { name: user.clone(), hash };
-        let (stored, text) = generate_token(user, None, LOGIN_TOKEN_SECONDS);
+        let (stored, text) = tokens::generate(user, None, LOGIN_TOKEN_SECONDS);
         self.edit_access_as(author, Edit::AddToken(stored.clone())).await?;
         Ok(self.issued(&stored, text))
     }
 
     /// Returns what the client gets for the token with this `text`, which was just `added`.
     fn issued(&self, added: &NewToken, text: String) -> wire::access::NewToken {
-        // The cluster has corrected the expiry if this node's clock is behind.
-        let access = self.cluster.access().unwrap_or_default();
-        let stored = access.tokens.get(&added.digest);
-        let expires = stored.map_or(added.created + added.seconds, |token| token.expires);
-        wire::access::NewToken { token: text, expires: expires * 1000 }
+        wire::access::NewToken { token: text, expires: tokens::expiry(&self.cluster, added) * 1000 }
     }
 
     /// Issues a login token for a user who has a password.
@@ -212,13 +207,4 @@ impl Call {
 
 fn invalid_credentials() -> Problem {
     unauthorized("invalid user name or password")
-}
-
-/// Generates a token that is valid for `seconds`. Returns what the cluster stores, and what the
-/// client gets. A token without a `name` is a login token.
-fn generate_token(user: String, name: Option<String>, seconds: u64) -> (NewToken, String) {
-    let token = random_user_token();
-    let digest = BearerToken::digest(token.as_bytes()).expect("it is short enough");
-    let created = unix_seconds();
-    (NewToken { digest, user, name, created, seconds }, token)
 }

@@ -37,6 +37,8 @@ pub(crate) struct Call {
     pub(crate) is_encrypted: bool,
     /// The target of a call of etcd's API, on a replica that does not know its own address.
     pub(crate) target: Option<Box<Uri>>,
+    /// The version of the client's service, if it has stated one.
+    pub(crate) service_version: Option<u32>,
     /// Reads are linearizable. Writes name the caller, and are applied only if the caller still has
     /// the permissions that the request has used.
     pub(crate) store: Store,
@@ -51,6 +53,7 @@ pub(super) struct CallOrigin {
     pub(super) is_grpc: bool,
     pub(super) is_encrypted: bool,
     pub(super) target: Option<Box<Uri>>,
+    pub(super) service_version: Option<u32>,
     pub(super) connection: Connection,
 }
 
@@ -106,7 +109,8 @@ impl Call {
         caller: Caller,
         arrival: CallOrigin,
     ) -> Self {
-        let CallOrigin { address, is_grpc, is_encrypted, target, connection } = arrival;
+        let CallOrigin { address, is_grpc, is_encrypted, target, service_version, connection } =
+            arrival;
         let client = caller.client(address);
         let caller = Arc::new(caller);
 
@@ -121,6 +125,10 @@ impl Call {
             ClientId::User(name) => store.as_user(name.clone()),
             ClientId::Address(network) => store.for_address(*network),
         };
+        let store = match service_version {
+            Some(version) => store.for_service_version(version),
+            None => store,
+        };
 
         Self {
             node,
@@ -130,6 +138,7 @@ impl Call {
             is_grpc,
             is_encrypted,
             target,
+            service_version,
             store,
             connection,
             client,
@@ -144,6 +153,7 @@ impl Call {
             is_grpc: self.is_grpc,
             is_encrypted: self.is_encrypted,
             target: self.target.clone(),
+            service_version: self.service_version,
             connection: self.connection.clone(),
         };
 

@@ -15,8 +15,8 @@ use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
 use axon_core::ClusterId;
 use axon_core::serve::Trace;
-use axon_core::wire::CLUSTER_ID;
 use axon_core::wire::problem::subcode;
+use axon_core::wire::{CLUSTER_ID, SERVICE_VERSION};
 use axum::body::{Body, HttpBody};
 use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
 use axum::http::{
@@ -173,6 +173,8 @@ impl Service {
             is_grpc: route.api.has_grpc && media_type.starts_with(b"application/grpc"),
             is_encrypted: request.extensions().get::<Encrypted>().is_some(),
             target: needs_target.then(|| Box::new(request.uri().clone())),
+            // `Exchange::serve` refuses a malformed version.
+            service_version: stated_version(headers).unwrap_or_default(),
             connection: connection.clone(),
         };
         let call = Call::new(node.clone(), route, caller, arrival);
@@ -284,6 +286,7 @@ impl Exchange {
         if let Some(expected) = request.headers().get(CLUSTER_ID) {
             check_cluster(&self.call, expected)?;
         }
+        stated_version(request.headers())?;
 
         // The first attempt may have revoked the credentials, so they are checked afterwards.
         self.call.attempts.admit(request.headers())?;
@@ -297,6 +300,7 @@ impl Exchange {
                 self.call.catch_up_access(route.class).await?;
             }
             self.call.authorize(&route.access.needed()).await?;
+            self.call.check_service_version()?;
         }
 
         let call = &self.call;
@@ -501,6 +505,17 @@ fn check_cluster(call: &Call, expected: &HeaderValue) -> Result<(), Problem> {
 
     let error = format!("this node is not a member of cluster {expected}");
     Err(Problem::new(Code::OtherCluster, error))
+}
+
+/// Returns the version of the client's service, if it states one.
+fn stated_version(headers: &HeaderMap) -> Result<Option<u32>, Problem> {
+    let mut values = headers.get_all(SERVICE_VERSION).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+
+    match value.to_str().map(str::parse) {
+        Ok(Ok(version)) if values.next().is_none() => Ok(Some(version)),
+        _ => Err(Problem::bad_request("`X-Axon-Service-Version` must be one whole number")),
+    }
 }
 
 /// Identifies an unauthenticated client once more, after the replica has caught up: the token may

@@ -137,10 +137,17 @@ impl Call {
         }
     }
 
-    /// Checks that the caller's credentials are still valid, and that the caller still has the
-    /// permissions that the request has used.
+    /// Checks that the caller's credentials are still valid, that the caller still has the
+    /// permissions that the request has used, and that its service is still new enough.
     pub(crate) fn recheck_permissions(&self) -> Result<(), Problem> {
-        self.caller.recheck(&self.cluster).map_err(|problem| self.audit_refusal(problem))
+        self.caller.recheck(&self.cluster).map_err(|problem| self.audit_refusal(problem))?;
+        self.check_service_version()
+    }
+
+    /// Refuses a client that has stated a version below the cluster's minimum.
+    pub(super) fn check_service_version(&self) -> Result<(), Problem> {
+        let Some(version) = self.service_version else { return Ok(()) };
+        Ok(self.cluster.check_client_version(version)?)
     }
 
     /// Reports whether the caller is the launcher that manages this node.

@@ -66,6 +66,14 @@ pub struct Upgrade {
     pub obstacles: Vec<String>,
 }
 
+/// The body of `POST /v1/upgrade/service`.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MinimumVersionRequest {
+    /// The lowest version of the service that the cluster serves from now on.
+    pub minimum: u32,
+}
+
 /// The response to `GET /v1/members`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Members {
@@ -97,6 +105,11 @@ pub struct MemberStatus {
     /// The server version; null if unknown.
     #[schema(required = true)]
     pub version: Option<String>,
+    /// The version of the service that embeds it. Absent for `axon-server`, and while no member has
+    /// stated a version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub service_version: Option<u32>,
     /// The member's last applied index; null if unknown.
     #[schema(value_type = Option<u64>, required = true)]
     pub applied_index: Option<LogIndex>,
@@ -142,6 +155,7 @@ impl Members {
             peer_address: found.member.peer_address,
             alive: found.alive,
             version: found.version,
+            service_version: found.service_version,
             applied_index: found.applied_index,
         };
 

@@ -84,6 +84,9 @@ codes! {
     NotHeld = CONFLICT, "not_held", "Not held";
     /// The request conflicts with the current state of the cluster. `error` says why.
     Conflict = CONFLICT, "conflict", "Conflict";
+    /// The client has stated a version of its service that is below the cluster's
+    /// `details.minimum`. Deploy a newer build of the client.
+    ServiceTooOld = CONFLICT, "service_too_old", "Service too old";
     /// The value that you tried to add to is not a decimal integer. Store a number in the key, or
     /// delete it.
     NotANumber = CONFLICT, "not_a_number", "Not a number";

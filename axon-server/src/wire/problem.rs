@@ -226,6 +226,9 @@ macro_rules! describe {
             $(Error::$kind { $($field,)* .. } => {
                 (Code::$code, Map::from_iter([$((stringify!($field).to_owned(), json!($field))),*]))
             })*
+            // The client is not to blame if the replica's own service is too old.
+            Error::ServiceTooOld { is_replica: true, .. } => (Code::Halted, Map::new()),
+            Error::ServiceTooOld { .. } => (Code::ServiceTooOld, Map::new()),
             Error::Rejected(rejection) => (code_of(rejection), Map::new()),
             // Another node can answer, and this one repairs itself.
             Error::Storage(error) if error.is_corrupt() => (Code::NotReady, Map::new()),
@@ -338,6 +341,9 @@ impl Problem {
                 let seconds = retry_after.as_millis().div_ceil(1000).max(1) as u64;
                 self.header(RETRY_AFTER, HeaderValue::from(seconds))
                     .detail("retry_after_ms", retry_after.as_millis() as u64)
+            }
+            Error::ServiceTooOld { minimum, version, .. } => {
+                self.detail("minimum", *minimum).detail("version", *version)
             }
             Error::Held { lease, .. } => self.detail("lease", lease.to_string()),
             _ => self,

@@ -25,6 +25,7 @@ macro_rules! on_both_backends {
     )*};
 }
 
+mod batches;
 mod client;
 mod connections;
 mod contention;
@@ -36,6 +37,7 @@ mod hangs;
 mod intent;
 mod keys;
 mod leaders;
+mod namespaces;
 mod outages;
 mod pairs;
 mod queries;
@@ -43,6 +45,7 @@ mod registration;
 mod transactions;
 mod typed;
 mod undo;
+mod versions;
 mod views;
 
 /// Connects to `server`, which advertises an address that is not its own.

@@ -18,14 +18,14 @@ use crate::runtime::TaskRuntime;
 use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
-    Backend, Contention, Counted, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp, LeaseStatus,
-    Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadConsistency, ReadOptions,
-    StoredCommit, Undo, WatchStart, Watcher, WriteRequest, WriteResult,
+    Backend, Contention, Counted, Fetched, IdempotencyKey, KeyValueStream, KeyVersion, LeaseOp,
+    LeaseStatus, Listing, Page, PinnedState, PlannedUndo, QueuePart, RangeRead, ReadConsistency,
+    ReadOptions, StoredCommit, Undo, WatchStart, Watcher, WriteRequest, WriteResult,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, SessionId, key_bytes};
 use crate::watch::{Interest, WatchEvent};
 use crate::wire;
-use crate::wire::batch::{BatchAction, BatchCall, Reply};
+use crate::wire::batch::{BatchAction, BatchCall, KEYS_MAX, Reply};
 use crate::wire::kv::{self, Envelope, Folder, HistoryEntry};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -222,13 +222,14 @@ impl Backend for Remote {
     async fn pin(self: Arc<Self>, options: ReadOptions) -> Result<PinnedState> {
         // Nodes hold nothing for a client. Each later read names the revision instead.
         let convert = |reply| {
-            let Reply::Snapshot { revision, expired_upto } = reply else {
+            let Reply::Snapshot { revision, expired_upto, minimum_version } = reply else {
                 return Err("not a revision".into());
             };
             let revision = self.observe(Revision(revision));
             Ok(PinnedState {
                 revision,
                 expired_upto: expired_upto.unwrap_or(0),
+                minimum_version,
                 backend: self.clone(),
             })
         };
@@ -244,6 +245,38 @@ impl Backend for Remote {
         };
         let call = self.read_call(options, BatchAction::Get(key_bytes(key)));
         self.call(&call, options.timeout, convert).await.result
+    }
+
+    async fn get_many(&self, mut options: ReadOptions, keys: &[Bytes]) -> Result<Fetched> {
+        let mut items = Vec::with_capacity(keys.len());
+        loop {
+            let rest = &keys[items.len()..];
+            let asked = &rest[..rest.len().min(KEYS_MAX)];
+            let convert = |reply| match reply {
+                Reply::GetMany { items, revision, expired_upto }
+                    if (asked.len().min(1)..=asked.len()).contains(&items.len()) =>
+                {
+                    let items =
+                        convert_all(items, |kv| kv.map(Envelope::into_key_value).transpose())?;
+                    Ok((
+                        Fetched { items, revision: self.observe(Revision(revision)) },
+                        expired_upto,
+                    ))
+                }
+                _ => Err("not the key-values of the request".into()),
+            };
+            let call = self.read_call(options, BatchAction::GetMany(asked.to_vec()));
+            let (part, expired_upto) = self.call(&call, options.timeout, convert).await.result?;
+
+            items.extend(part.items);
+            if items.len() == keys.len() {
+                return Ok(Fetched { items, revision: part.revision });
+            }
+
+            // The later parts read the same state as the first one.
+            options.at = Some(part.revision);
+            options.expired_upto = expired_upto.unwrap_or(0);
+        }
     }
 
     async fn list(

@@ -15,7 +15,8 @@ use tokio::sync::SemaphorePermit;
 impl Remote {
     /// Sends a write until a node answers. The cluster applies it at most once.
     pub(super) async fn write_once(&self, request: WriteRequest) -> Result<WriteResult> {
-        let WriteRequest { write, idempotency_key, lock_id, timeout, .. } = request;
+        let WriteRequest { write, idempotency_key, lock_id, service_version, timeout, .. } =
+            request;
 
         // A transaction takes a number for each operation: see `SessionId::CLIENT_WINDOW`.
         let sequence_numbers = match &write {
@@ -23,8 +24,12 @@ impl Remote {
             _ => 1,
         };
         let is_revoke = matches!(write, Write::RevokeLease(_));
-        let mut call =
-            BatchCall { idempotency_key, lock_id, ..BatchCall::new(BatchAction::Write(write)) };
+        let mut call = BatchCall {
+            idempotency_key,
+            lock_id,
+            service_version,
+            ..BatchCall::new(BatchAction::Write(write))
+        };
 
         let deadline = Deadline::after(timeout);
         let _permit = self.admit(deadline).await?;

@@ -43,7 +43,9 @@ mod open_session;
 mod outcome;
 pub mod packed;
 mod put;
+mod raise_minimum_version;
 mod record_archive;
+mod record_service_version;
 mod revoke_lease;
 mod settle_node;
 mod strict;
@@ -51,6 +53,7 @@ mod sweep;
 mod txn;
 mod txn_outcome;
 mod upgrade;
+mod versioned;
 
 pub use super::metadata::CLUSTER_VERSION;
 pub use adopt_voters::AdoptVoters;
@@ -80,13 +83,16 @@ pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
 pub use outcome::CommandResult;
 pub use put::{Put, PutOutcome};
+pub use raise_minimum_version::RaiseMinimumVersion;
 pub use record_archive::RecordArchive;
+pub use record_service_version::RecordServiceVersion;
 pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
 pub use settle_node::SettleNode;
 pub use strict::Strict;
 pub use sweep::{SWEEP_REVISIONS_MAX, Sweep, SweepOutcome};
-pub use txn_outcome::{OpOutcome, TxnOutcome};
+pub use txn_outcome::{OpOutcome, RangeItem, TxnOutcome};
 pub use upgrade::Upgrade;
+pub use versioned::Versioned;
 
 use super::{Context, abort};
 use crate::error::{Error, Limit, Rejection, check_len};
@@ -133,6 +139,9 @@ commands! {
     ExpireIdempotencyKeys,
     ExtendRetention,
     Strict,
+    RecordServiceVersion,
+    RaiseMinimumVersion,
+    Versioned,
 }
 
 outcomes! {

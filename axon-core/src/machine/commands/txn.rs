@@ -10,17 +10,19 @@
 //! * The meter limits how many keys its ranges visit, and how much its reads return.
 
 use super::{
-    Checked, CommandResult, OpOutcome, Outcome, ReplicatedCommand, SpaceUse, TTL_MILLIS_MAX,
-    TTL_MILLIS_MIN, TxnOutcome, check_bound, check_key_value, check_lease, check_range,
+    Checked, CommandResult, OpOutcome, Outcome, RangeItem, ReplicatedCommand, SpaceUse,
+    TTL_MILLIS_MAX, TTL_MILLIS_MIN, TxnOutcome, check_bound, check_key_value, check_lease,
+    check_range,
 };
 use crate::error::{Error, Rejection};
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
 use crate::machine::lock_rules::{self, LockRequest};
-use crate::machine::metadata::VERSION_3;
+use crate::machine::metadata::{VERSION_3, VERSION_4};
 use crate::machine::meter::{MeteredRows, returned_cost};
 use crate::machine::rows::VersionRow;
 use crate::machine::{Context, Metadata, deadlines, leases, values};
+use crate::store::check_page_limit;
 use crate::txn::{RawCompare, RawExpiry, RawOp, Relation, Target, Txn, sum};
 use crate::types::{KeyRange, LeaseId, Limits, Revision};
 use bytes::Bytes;
@@ -36,7 +38,7 @@ impl ReplicatedCommand for Txn {
 
     fn is_read_only(&self) -> bool {
         self.then.iter().chain(&self.or_else).all(|op| match op {
-            RawOp::Get { .. } => true,
+            RawOp::Get { .. } | RawOp::Range { .. } => true,
             RawOp::Txn(inner) => inner.is_read_only(),
             _ => false,
         })
@@ -125,6 +127,7 @@ pub(super) fn space_use<'a>(ops: impl IntoIterator<Item = &'a RawOp>) -> SpaceUs
     let may_store = |op: &RawOp| match op {
         RawOp::Put { .. } | RawOp::PutExpiring { .. } | RawOp::Add { .. } => true,
         RawOp::Get { .. }
+        | RawOp::Range { .. }
         | RawOp::Delete { .. }
         | RawOp::LeaveQueue { .. }
         | RawOp::DeleteRange { .. }
@@ -141,6 +144,7 @@ pub(super) fn required_cluster_version<'a>(ops: impl IntoIterator<Item = &'a Raw
         RawOp::PutExpiring {
             expiry: RawExpiry::After { ttl_millis: 1..TTL_MILLIS_MIN }, ..
         } => VERSION_3,
+        RawOp::Range { .. } => VERSION_4,
         RawOp::Txn(inner) => inner.required_cluster_version(),
         _ => 1,
     };
@@ -182,6 +186,10 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
             }
             RawOp::DeleteRange { range } | RawOp::DeleteRangeWithLocks { range } => {
                 check_range(range, limits)?;
+            }
+            RawOp::Range { range, limit } => {
+                check_range(range, limits)?;
+                check_page_limit(usize::try_from(*limit).unwrap_or(usize::MAX))?;
             }
             RawOp::Txn(inner) => check_arguments(inner, limits)?,
         }
@@ -247,6 +255,7 @@ impl<'a> Execution<'a> {
     fn apply(&mut self, op: RawOp) -> Result<OpOutcome> {
         match op {
             RawOp::Get { key } => self.get(key),
+            RawOp::Range { range, limit } => self.range(&range, limit),
             RawOp::Put { key, value } => {
                 let before = kv::current(self.metadata, self.store, &key)?;
                 Ok(self.put(KeyEdit::new(key, before, ValueEdit::Put(value))))
@@ -372,6 +381,46 @@ impl<'a> Execution<'a> {
         } else {
             self.reads.push(stored.clone());
         }
+        Ok(stored)
+    }
+
+    /// Reads the first keys of a range, like [`get`](Self::get).
+    fn range(&mut self, range: &KeyRange, limit: u64) -> Result<OpOutcome> {
+        let stored = OpOutcome::GotAt(self.metadata.revision);
+        if self.edited.keys().any(|key| range.contains(key)) {
+            return Err(Rejection::RangeAfterWrite.into());
+        }
+
+        let mut versions = Vec::new();
+        let mut bytes = 0;
+        let mut more = false;
+        for found in kv::scan(self.metadata, self.store, range)? {
+            let (key, Current { version, .. }) = found?;
+            more = versions.len() as u64 == limit;
+            if more {
+                break;
+            }
+
+            let item_bytes = RangeItem::OVERHEAD_BYTES + key.len() + version.value.size();
+            self.store.charge(returned_cost(item_bytes))?;
+            bytes += item_bytes;
+            versions.push((key, version));
+        }
+
+        if bytes > self.answer_bytes_left {
+            self.reads.push(stored.clone());
+            return Ok(stored);
+        }
+        self.answer_bytes_left -= bytes;
+
+        // The values are paid for above.
+        let mut items = Vec::with_capacity(versions.len());
+        for (key, version) in versions {
+            let value = values::read(self.store.unmetered(), &version.value)?;
+            items
+                .push(RangeItem { is_data: version.is_data, found: version.key_value(key, value) });
+        }
+        self.reads.push(OpOutcome::GotRange { items, more });
         Ok(stored)
     }
 

@@ -25,7 +25,7 @@ pub struct TxnOutcome {
 pub enum OpOutcome {
     /// The key-value at that moment; `None` when the key was absent.
     Got(Option<KeyValue>),
-    /// The caller must read the key at this revision. Either the values of the log entry would be
+    /// The caller must read the key or the range at this revision. Either the values of the log entry would be
     /// too large together, or the request is a retry, and values are not stored.
     ///
     /// It is the transaction's own revision if an earlier operation changed the key, and otherwise
@@ -58,6 +58,30 @@ pub enum OpOutcome {
     },
     /// The sum is stored.
     Added(i64),
+    /// The first key-values of a range. Like `Got`, this replaces a `GotAt` in the first response.
+    GotRange {
+        /// The key-values, in order.
+        items: Vec<RangeItem>,
+        /// Whether the range has further keys.
+        more: bool,
+    },
+}
+
+/// A key-value of a range.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeItem {
+    pub(super) found: KeyValue,
+    /// The field of `found` with this name, which its encoding lacks.
+    pub(super) is_data: bool,
+}
+
+impl RangeItem {
+    /// What an item takes in a reply besides its key and its value, at most.
+    pub(crate) const OVERHEAD_BYTES: usize = 128;
+
+    pub(crate) fn into_key_value(self) -> KeyValue {
+        KeyValue { is_data: self.is_data, ..self.found }
+    }
 }
 
 impl TxnOutcome {
@@ -66,6 +90,9 @@ impl TxnOutcome {
         fn of(results: &[OpOutcome]) -> usize {
             let bytes = results.iter().map(|result| match result {
                 OpOutcome::Got(Some(found)) => found.size(),
+                OpOutcome::GotRange { items, .. } => {
+                    items.iter().map(|item| RangeItem::OVERHEAD_BYTES + item.found.size()).sum()
+                }
                 OpOutcome::Txn { results, .. } => of(results),
                 _ => 0,
             });
@@ -124,7 +151,9 @@ fn put_results(out: &mut BytesMut, results: &[OpOutcome]) {
     put_varint(out, results.len() as u64);
     for result in results {
         match result {
-            OpOutcome::Got(_) => unreachable!("a stored outcome has no values"),
+            OpOutcome::Got(_) | OpOutcome::GotRange { .. } => {
+                unreachable!("a stored outcome has no values")
+            }
             OpOutcome::GotAt(revision) => {
                 out.put_u8(1);
                 revision.put(out);

@@ -287,6 +287,8 @@ pub(crate) struct NewCluster {
     pub(crate) node_id: NodeId,
     pub(crate) revision: Revision,
     pub(crate) keys: u64,
+    /// The minimum version of the service, which it inherits.
+    pub(crate) minimum_version: u32,
 }
 
 /// Turns `storage`, whose log must be empty, into the first replica of a new cluster. Closes the
@@ -316,6 +318,10 @@ pub(crate) fn start_new_cluster(
         metadata.ancestor = metadata.ancestor.or(metadata.cluster_id);
         metadata.cluster_id = Some(cluster_id);
 
+        // The members are gone, but the values may still need the minimum.
+        let minimum_version = metadata.service_versions.minimum;
+        Arc::make_mut(&mut metadata.service_versions).recorded.clear();
+
         // A joining node that got an id from the old cluster needs a new one.
         summary.joiners = <_>::default();
         let members = Membership::from(BTreeMap::from([(node_id.0, member)]));
@@ -323,7 +329,7 @@ pub(crate) fn start_new_cluster(
         summary.position = encode_position(&applied, &members);
 
         let keys = summary.totals.rows[Table::Kv.index()];
-        Ok((NewCluster { node_id, revision: metadata.revision, keys }, applied))
+        Ok((NewCluster { node_id, revision: metadata.revision, keys, minimum_version }, applied))
     })?;
 
     initialize_log(&*storage.log, applied, cluster.node_id)?;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::message::*;
+use super::pong::Pong;
 use crate::config::Promotion;
 use crate::fencing::{Claim, Lineage};
 use crate::machine::clock::Stamp;
@@ -96,7 +97,7 @@ fn requests() -> Vec<PeerRequest> {
         PeerRequest::RecordedHash(LogIndex(4)),
         PeerRequest::Claim(Claim { cluster_id: ClusterId(6), name: "n".into(), quorum: true }),
         PeerRequest::Identify,
-        PeerRequest::Replace(join),
+        PeerRequest::Replace(join.clone()),
         PeerRequest::Leases(vec![LeaseQuery { lease: LeaseId(8), renew: true }]),
         PeerRequest::Host("h".into()),
         PeerRequest::FinishUpgrade,
@@ -119,6 +120,7 @@ fn requests() -> Vec<PeerRequest> {
         PeerRequest::ProbeLeader,
         PeerRequest::Unarchived { first: LogIndex(4), payloads: vec!["e".into()] },
         PeerRequest::Gossip(vec![node_info()]),
+        PeerRequest::JoinAtMinimum { join, replaces: true, minimum: 2 },
     ]
 }
 
@@ -182,6 +184,7 @@ fn replies() -> Vec<PeerReply> {
         }),
         PeerReply::WantedEntries(Some(LogIndex(4)..LogIndex(6))),
         PeerReply::Gossip(vec![node_info()]),
+        PeerReply::MinimumVersion(2),
     ]
 }
 

@@ -7,9 +7,10 @@
 //! The reply to an unknown tag or a newer encoding is [`PeerReply::Unsupported`], so that a newer
 //! replica never breaks an older one.
 
+use super::pong::Pong;
 use super::votes::{RequestVote, TimeoutNow, VoteReply};
 use crate::error::StorageError;
-use crate::fencing::{Claim, Lineage, Progress};
+use crate::fencing::{Claim, Lineage};
 use crate::machine::commands::{Outcome, RecordedHash};
 use crate::raft::engine::encoding::{EncodedLogId, EncodedVote};
 use crate::raft::engine::entry;
@@ -17,9 +18,7 @@ use crate::raft::engine::history::EntryDigest;
 use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
-use crate::status::MemberReport;
 use crate::status::write_timer::WritePhase;
-use crate::storage::space::Headroom;
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
@@ -113,6 +112,13 @@ pub(crate) enum PeerRequest {
     ProbeLeader,
     /// The nodes that the sender knows to be alive. The reply has those that the peer knows.
     Gossip(Vec<NodeInfo>),
+    /// Like `Join`, or `Replace` if it `replaces`, from a node whose service suits this `minimum`.
+    /// It follows a [`PeerReply::MinimumVersion`].
+    JoinAtMinimum {
+        join: PeerJoinRequest,
+        replaces: bool,
+        minimum: u32,
+    },
 }
 
 /// What a node says about itself in gossip.
@@ -250,56 +256,8 @@ pub(crate) enum PeerReply {
     Lineage(Lineage),
     WantedEntries(Option<Range<LogIndex>>),
     Gossip(Vec<NodeInfo>),
-}
-
-/// The reply to a ping, in which a replica describes itself.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub(crate) struct Pong {
-    pub(crate) id: NodeId,
-    /// Differs with each start.
-    pub(crate) boot: u64,
-    /// The newest cluster version that it supports.
-    pub(crate) cluster_version: u16,
-    pub(crate) applied_index: u64,
-    /// The last entry that it has, in its log or its state.
-    pub(crate) last_index: u64,
-    /// The last entry that it has synced, and knows to be committed.
-    pub(crate) durable_index: u64,
-    /// The bytes of snapshots that it has received since its start.
-    pub(crate) snapshot_bytes: u64,
-    /// Whether it is shutting down.
-    pub(crate) is_stopping: bool,
-    /// Whether its address is in its own list of members.
-    pub(crate) is_listed: bool,
-    /// It would rather not be the leader.
-    pub(crate) prefers_follower: bool,
-    /// Whether it has found damage in its history, and waits for its repair.
-    pub(crate) is_damaged: bool,
-    pub(crate) disk: Headroom,
-    /// The bytes of its rows.
-    pub(crate) state_bytes: u64,
-    /// What they take on its disk; 0 if that is not monitored.
-    pub(crate) state_disk_bytes: u64,
-    /// The 99th percentile of its log's latest syncs, in microseconds.
-    pub(crate) sync_p99_micros: u64,
-    /// Its wall clock, in milliseconds since 1970.
-    pub(crate) clock_millis: u64,
-    /// Its expiry clock, if that is synchronized.
-    pub(crate) expiry_millis: Option<u64>,
-    /// The id of the archive that it can write.
-    pub(crate) archive: Option<u128>,
-    /// The followers that do not keep up, if it is the leader.
-    pub(crate) behind: Vec<NodeId>,
-    /// The peers that it has found rolled back.
-    pub(crate) rolled_back: Vec<NodeId>,
-    pub(crate) health: MemberReport,
-}
-
-impl Pong {
-    pub(crate) fn progress(&self) -> Progress {
-        Progress { last_index: self.last_index, durable_index: self.durable_index }
-    }
+    /// To a joining node: the cluster admits only this version of the service, or a later one.
+    MinimumVersion(u32),
 }
 
 /// The result of one proposed command.
@@ -354,6 +312,11 @@ pub(crate) enum Control {
 }
 
 impl PeerRequest {
+    /// Returns the request that asks to `join`, and `replaces` a silent member at any address.
+    pub(crate) fn joining(join: PeerJoinRequest, replaces: bool) -> Self {
+        if replaces { Self::Replace(join) } else { Self::Join(join) }
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = vec![TAG_REQUEST, codec::VERSION];
         codec::encode_into(self, &mut out);

@@ -18,6 +18,7 @@ pub(crate) mod message;
 pub(crate) mod network;
 mod peer;
 mod ping;
+pub(crate) mod pong;
 mod probes;
 mod rollbacks;
 pub(crate) mod timing;

@@ -1,6 +1,6 @@
 //! What a replica knows about one of its peers.
 
-use super::message::Pong;
+use super::pong::Pong;
 use super::timing::RoundTrips;
 use crate::error::TransportError;
 use crate::runtime;

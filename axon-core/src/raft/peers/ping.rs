@@ -6,7 +6,8 @@
 //! A lost quorum is reported only after [`UNREACHABLE_AFTER`], so that a restart or an election
 //! does not count as one.
 
-use super::message::{PeerReply, PeerRequest, Pong};
+use super::message::{PeerReply, PeerRequest};
+use super::pong::Pong;
 use super::{PeerReport, Peers, Proof};
 use crate::deadlines::{ALIVE_WITHIN, TICK, UNREACHABLE_AFTER};
 use crate::error::{RefusalCode, TransportError};

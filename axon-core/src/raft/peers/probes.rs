@@ -2,7 +2,8 @@
 //! evidence for [`fencing`](crate::fencing).
 
 use super::Peers;
-use super::message::{PeerReply, PeerRequest, Pong};
+use super::message::{PeerReply, PeerRequest};
+use super::pong::Pong;
 use crate::deadlines::TICK;
 use crate::fencing::{Claim, Lineage, Move};
 use crate::runtime::{self, lock};

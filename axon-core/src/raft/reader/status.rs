@@ -67,6 +67,8 @@ impl RaftReader {
             archive: None,
             halted: None,
             version: env!("CARGO_PKG_VERSION").into(),
+            service_version: view.metadata().service_versions.shown_for(id),
+            minimum_service_version: view.metadata().service_versions.minimum,
         }
     }
 
@@ -83,6 +85,7 @@ impl RaftReader {
             alive: report.as_ref().is_some_and(PeerReport::is_alive),
             round_trip: self.peers.round_trip(id),
             error: self.peers.failure(id),
+            service_version: self.state.service_versions().shown_for(id),
             clock_offset_millis: report.as_ref().map(|report| report.clock_offset_millis),
             last_contact: report.map(|report| report.received.elapsed()),
         }

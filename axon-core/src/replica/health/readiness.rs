@@ -51,6 +51,13 @@ pub(crate) fn readiness(context: &ReplicaContext) -> Result<(), Error> {
         ));
     }
 
+    // After a rollback, the old record would still allow a minimum that halts this replica.
+    let recorded = context.state.service_versions().of(context.raft.id());
+    let own = context.config.service_version;
+    if own.is_some_and(|own| recorded.is_none_or(|recorded| recorded > own)) {
+        return Err(Error::not_ready("the cluster has not recorded its service's version yet"));
+    }
+
     if keys::is_waiting_for_clock(context) {
         return Err(Error::not_ready(
             "the clock is behind the stored time: waiting for it to be set",
@@ -74,7 +81,7 @@ pub(crate) fn fault(context: &ReplicaContext) -> Option<Error> {
         return None;
     }
     if let Some(error) = context.state.faults().borrow().as_ref() {
-        return Some(Error::halted(error.to_string()));
+        return Some(error.halt_cause());
     }
     context.raft.failure()
 }

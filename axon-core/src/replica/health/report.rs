@@ -5,7 +5,7 @@ use super::readiness::{check_not_fenced, prefers_follower, readiness, refused_sn
 use crate::error::Error;
 use crate::fencing::Progress;
 use crate::machine::commands::CLUSTER_VERSION;
-use crate::raft::peers::message::Pong;
+use crate::raft::peers::pong::Pong;
 use crate::raft::peers::{PeerReport, watch_each_other};
 use crate::replica::context::ReplicaContext;
 use crate::runtime;

@@ -35,6 +35,7 @@ pub(crate) fn member_statuses(context: &ReplicaContext) -> Vec<MemberStatus> {
             leader: leader == Some(id),
             alive: context.peers.is_alive(id),
             version: report.as_ref().map(|report| report.pong.health.version.clone()),
+            service_version: context.state.service_versions().shown_for(id),
             applied_index: report.as_ref().map(|report| LogIndex(report.pong.applied_index)),
             last_contact: report.map(|report| report.received.elapsed()),
         });

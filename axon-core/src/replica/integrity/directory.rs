@@ -1,4 +1,5 @@
-//! Keeps the data directory ready for a repair, and clears up after the last one.
+//! Keeps the data directory ready for a repair and for the next start, and clears up after the last
+//! repair.
 
 use super::repair::rejoin_addresses;
 use crate::error::StorageError;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 pub(crate) async fn run(context: Arc<ReplicaContext>, directory: Arc<DataDir>) {
     let mut ticks = context.ticks.clone();
     let mut recorded = None;
+    let mut recorded_minimum = 0;
     let mut may_have_old_files = true;
 
     loop {
@@ -25,6 +27,13 @@ pub(crate) async fn run(context: Arc<ReplicaContext>, directory: Arc<DataDir>) {
             if attempt(&directory, record).await {
                 recorded = Some(peers);
             }
+        }
+
+        let minimum = context.state.service_versions().minimum;
+        if minimum > recorded_minimum
+            && attempt(&directory, move |directory| directory.record_minimum_version(minimum)).await
+        {
+            recorded_minimum = minimum;
         }
 
         let is_under_pressure = context.disk_guard.policy().own.level >= DiskPressure::Moderate;

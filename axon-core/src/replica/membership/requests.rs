@@ -21,9 +21,19 @@ pub(crate) async fn join(
     peer: &Hello,
     request: PeerRequest,
 ) -> PeerReply {
-    let (PeerRequest::Join(join) | PeerRequest::Replace(join)) = &request else {
-        return PeerReply::Unsupported("this is not a join request".into());
+    let (join, replaces, accepted_minimum) = match request {
+        PeerRequest::Join(join) => (join, false, 0),
+        PeerRequest::Replace(join) => (join, true, 0),
+        PeerRequest::JoinAtMinimum { join, replaces, minimum } => (join, replaces, minimum),
+        _ => return PeerReply::Unsupported("this is not a join request".into()),
     };
+
+    // The node decides whether its service is new enough, before it gets an id.
+    let minimum = context.state.service_versions().minimum;
+    if minimum > accepted_minimum {
+        return PeerReply::MinimumVersion(minimum);
+    }
+
     if let Some(id) = peer.certified
         && let Some(refusal) = refuse_certified_join(context, client, id, join.nonce).await
     {
@@ -31,7 +41,7 @@ pub(crate) async fn join(
     }
 
     changes.join_requests.record(&join.member);
-    match changes.submit_change(request).await {
+    match changes.submit_change(PeerRequest::joining(join, replaces)).await {
         PeerReply::NotLeader(leader) => PeerReply::Elsewhere {
             leader: leader.map(|(_, address)| address),
             members: other_addresses(context),

@@ -7,12 +7,13 @@
 //! identity   cluster id, node id, name, log id, origin
 //! peers      a copy of the identity, and the other members' addresses, for a repair
 //! addresses  the last addresses of the peers' names, as a hint (see `transport/resolver.rs`)
-//! clusters   the addresses of the other clusters that block this replica (see
-//! `replica/membership/fence.rs`) reserve    bytes reserved on the disk, without meaning (see
-//! `storage/space.rs`) recovery   exists while a recovery swaps the files of the old replica for
-//! the new ones unarchived log entries of other replicas that the archive lacks (see
-//! `replica/backups/unarchived.rs`) quarantine says that the other files must not be used (see
-//! `quarantine.rs`) ```
+//! clusters   the addresses of other clusters that block it (see `replica/membership/fence.rs`)
+//! minimum    the minimum version of the service, as a hint (see `minimum_version.rs`)
+//! reserve    bytes reserved on the disk, without meaning (see `storage/space.rs`)
+//! recovery   exists while a recovery swaps the files of the old replica for the new ones
+//! unarchived other replicas' log entries that the archive lacks (see `replica/backups/`)
+//! quarantine says that the other files must not be used (see `quarantine.rs`)
+//! ```
 //!
 //! The storage engine stores the log and the state next to them. The log contains the log id.
 //!
@@ -31,6 +32,7 @@
 pub(crate) mod envelope;
 #[cfg(test)]
 mod format_tests;
+mod minimum_version;
 mod other_clusters;
 pub(crate) mod quarantine;
 
@@ -55,9 +57,10 @@ const IDENTITY_NAME: &str = "identity";
 const PEERS_NAME: &str = "peers";
 const CLUSTERS_NAME: &str = "clusters";
 const SUCCESSOR_NAME: &str = "successor";
+const MINIMUM_NAME: &str = "minimum";
 const RECOVERY_NAME: &str = "recovery";
 /// The files of a replica besides those of its storage engine.
-pub(crate) const REPLICA_FILES: [&str; 9] = [
+pub(crate) const REPLICA_FILES: [&str; 10] = [
     PEERS_NAME,
     IDENTITY_NAME,
     "identity.new",
@@ -67,6 +70,7 @@ pub(crate) const REPLICA_FILES: [&str; 9] = [
     quarantine::NAME,
     CLUSTERS_NAME,
     SUCCESSOR_NAME,
+    MINIMUM_NAME,
 ];
 
 const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDEN";

@@ -41,12 +41,6 @@ pub(crate) struct Contention {
 }
 
 impl Contention {
-    /// Returns the first of `reads` whose key has a queue, and that overlaps what is `written`.
-    fn find_queued<'a>(&self, reads: &'a [Read], written: &[KeyRange]) -> Option<&'a Read> {
-        let has_queue = |read: &Read| self.queues.queue_len(&first_key(read)) > 0;
-        reads.iter().find(|read| has_queue(read) && is_written(read, written))
-    }
-
     /// Waits until it is first in the queue of `key`. Returns `None` if the queue stalls.
     async fn wait(&self, key: Bytes) -> Option<KeyedGuard<Bytes>> {
         // The same future is polled across timeouts: a new one would start at the end of the queue.
@@ -124,13 +118,18 @@ impl<'a> Attempts<'a> {
     }
 
     /// Tries to commit the current attempt. After a conflict, waits until the next attempt is due.
-    pub(super) async fn commit(&mut self, commit: Commit) -> Result<CommitResult, Error> {
+    /// A minimum version above `minimum_read` is a conflict too.
+    pub(super) async fn commit(
+        &mut self,
+        commit: Commit,
+        minimum_read: Option<u32>,
+    ) -> Result<CommitResult, Error> {
         let written = txn::written_ranges(&commit.writes);
         let closure_time = self.begun.elapsed();
 
         // Do not overtake the transactions that already wait for one of these keys.
         if !self.has_queued
-            && let Some(read) = self.store.backend.contention().find_queued(&commit.reads, &written)
+            && let Some(read) = self.find_queued(&commit.reads, &written)
         {
             self.wait_in_queue(read, closure_time).await?;
             return Ok(CommitResult::Retry);
@@ -141,7 +140,7 @@ impl<'a> Attempts<'a> {
         let lock_id = self.lock.as_ref().map(|lock| lock.id);
         let batch_index = 0;
         let request = WriteRequest { lock_id, ..store.request(Write::Commit(commit), batch_index) };
-        let sent = store.send(request).await;
+        let sent = store.send(request.for_version(minimum_read)).await;
 
         // Estimate how long an attempt takes, without the time spent waiting for others' locks:
         // count no more of the commit's time than a commit takes without such a wait.
@@ -165,10 +164,27 @@ impl<'a> Attempts<'a> {
             Ok(other) => return Err(unexpected(&other)),
             // A concurrent call has used the idempotency key. The next attempt finds its result.
             Err(Error::Rejected(Rejection::IdempotencyMismatch)) => self.back_off().await?,
+            // If this process itself is too old by now, the next attempt cannot begin.
+            Err(Error::ServiceTooOld { is_replica: false, .. }) if minimum_read.is_some() => {}
             Err(Error::Overloaded { retry_after }) => self.pause(retry_after, attempt_time).await?,
             Err(error) => return Err(self.explain(error)),
         }
         Ok(CommitResult::Retry)
+    }
+
+    /// Returns the first of `reads` whose key has a queue, and that overlaps what is `written`.
+    fn find_queued<'r>(&self, reads: &'r [Read], written: &[KeyRange]) -> Option<&'r Read> {
+        let queues = &self.store.backend.contention().queues;
+        let has_queue = |read: &Read| queues.queue_len(&self.queue_key(read)) > 0;
+        reads.iter().find(|read| has_queue(read) && is_written(read, written))
+    }
+
+    /// Returns the key of the queue for `read`. All namespaces share the queues.
+    fn queue_key(&self, read: &Read) -> Bytes {
+        if self.store.namespace.is_empty() {
+            return first_key(read);
+        }
+        [&self.store.namespace[..], &first_key(read)].concat().into()
     }
 
     /// Pauses for a random time, up to the length of the last attempt.
@@ -197,7 +213,7 @@ impl<'a> Attempts<'a> {
     async fn wait_in_queue(&mut self, read: &Read, attempt_time: Duration) -> Result<(), Error> {
         self.record_conflict(read);
 
-        let waiting = self.store.backend.contention().wait(first_key(read));
+        let waiting = self.store.backend.contention().wait(self.queue_key(read));
         let queued = tokio::time::timeout(self.deadline.left(), waiting).await;
         self.queue_guard = queued.map_err(|_| self.timeout_error())?;
         self.has_queued = true;

@@ -197,6 +197,7 @@ impl Store {
             }
             let result = result?;
 
+            let minimum_read = transaction.minimum_read();
             let mut commit = transaction.into_commit()?;
             if self.idempotency_key.is_some() {
                 commit.stored_result = [&name_hash[..], &encode(&result)?].concat().into();
@@ -205,7 +206,7 @@ impl Store {
                 return Ok(Committed::Now(Transacted { result, revision: commit.revision }));
             }
 
-            match runtime.run(attempts.commit(commit)).await? {
+            match runtime.run(attempts.commit(commit, minimum_read)).await? {
                 CommitResult::Applied(revision) => {
                     return Ok(Committed::Now(Transacted { result, revision }));
                 }

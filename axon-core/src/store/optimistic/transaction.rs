@@ -5,12 +5,13 @@ use super::write_buffer::WriteBuffer;
 use crate::error::{Error, Limit, Rejection, check_len};
 use crate::runtime::lock;
 use crate::store::ops::check_is_data;
-use crate::store::{Expiry, LIMIT_MAX, Snapshot, check_limit};
+use crate::store::{Expiry, LIMIT_MAX, Snapshot, Store, check_limit};
 use crate::txn::{Commit, Read};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -35,8 +36,9 @@ struct TxnAttempt {
     reads: Mutex<Reads>,
     writes: Mutex<WriteBuffer>,
     typed_reads: Mutex<TypedReads>,
-    /// The error of the first write that was invalid, but could not return it.
-    invalid_write: OnceLock<Error>,
+    /// The error of the first call that was invalid, but could not return it.
+    invalid_call: OnceLock<Error>,
+    has_read_minimum: AtomicBool,
 }
 
 /// The read set, which the commit validates.
@@ -76,7 +78,8 @@ impl Transaction {
             reads: Mutex::default(),
             writes: Mutex::default(),
             typed_reads: Mutex::default(),
-            invalid_write: OnceLock::new(),
+            invalid_call: OnceLock::new(),
+            has_read_minimum: AtomicBool::new(false),
         });
         let untracked = Self { attempt: attempt.clone(), untracked: None };
         Self { attempt, untracked: Some(Box::new(untracked)) }
@@ -91,6 +94,41 @@ impl Transaction {
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.snapshot().revision()
+    }
+
+    /// Returns the cluster's [minimum version](Store::minimum_version) of your service. The
+    /// transaction commits only if the minimum is still the same, and otherwise runs again.
+    ///
+    /// So nothing that it writes for an older version arrives after the minimum was raised.
+    #[must_use]
+    pub fn minimum_version(&self) -> u32 {
+        if self.is_tracked() {
+            self.attempt.has_read_minimum.store(true, Ordering::Relaxed);
+        }
+        self.snapshot().minimum_version
+    }
+
+    /// Returns the minimum version on which the commit depends, if it does.
+    pub(super) fn minimum_read(&self) -> Option<u32> {
+        let has_read = self.attempt.has_read_minimum.load(Ordering::Relaxed);
+        has_read.then_some(self.snapshot().minimum_version)
+    }
+
+    /// Makes all later reads and the commit fail, unless the keys of `store` mean the same here.
+    pub(in crate::store) fn check_namespace(&self, store: &Store) {
+        if store.namespace != self.snapshot().store().namespace {
+            let reason = "the transaction uses a handle of another namespace: create the typed \
+                          handle, the lock or the election from the store of the transaction";
+            self.attempt.invalid_call.get_or_init(|| Error::invalid_request(reason));
+        }
+    }
+
+    fn check_valid(&self) -> Result<(), Error> {
+        self.attempt.invalid_call.get().cloned().map_or(Ok(()), Err)
+    }
+
+    fn is_tracked(&self) -> bool {
+        self.untracked.is_some()
     }
 
     /// Returns the same transaction, with reads that cause no conflict: it commits even if what
@@ -111,6 +149,8 @@ impl Transaction {
     /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge); as
     /// [`Store::add`](crate::Store::add) after an [`add`](Self::add).
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
+        self.check_valid()?;
+
         let key = key_bytes(key);
         let stored = self.snapshot().get(&key).await;
         let stored = stored.inspect_err(|error| self.record_failure(error))?;
@@ -213,9 +253,7 @@ impl Transaction {
     }
 
     pub(super) fn into_commit(self) -> Result<Commit, Error> {
-        if let Some(error) = self.attempt.invalid_write.get() {
-            return Err(error.clone());
-        }
+        self.check_valid()?;
 
         let writes = std::mem::take(&mut *lock(&self.attempt.writes));
         self.typed_reads().check_moves(&writes)?;
@@ -230,6 +268,7 @@ impl Transaction {
         &self,
         selection: RangeSelection,
     ) -> Result<Vec<KeyValue>, Error> {
+        self.check_valid()?;
         check_limit(selection.limit)?;
         if selection.range.is_empty() {
             return Ok(Vec::new());
@@ -312,8 +351,7 @@ impl Transaction {
 
     /// Adds `read` to the read set, unless this is the untracked handle.
     fn record(&self, read: Read) {
-        let is_tracked = self.untracked.is_some();
-        if !is_tracked {
+        if !self.is_tracked() {
             return;
         }
 
@@ -371,7 +409,7 @@ impl PendingPut<'_> {
 
         match checked.and(expiry.ok_or(Rejection::KeyNotFound.into())) {
             Ok(expiry) => lock(&attempt.writes).set_expiry(&self.key, expiry),
-            Err(error) => drop(attempt.invalid_write.get_or_init(|| error)),
+            Err(error) => drop(attempt.invalid_call.get_or_init(|| error)),
         }
         self
     }

@@ -3,6 +3,7 @@
 //! A stored value may have fields that this build does not know. An edit keeps them, and a put or a
 //! `replace` drops them. A put that follows a read could mean either, so it fails if there are any.
 
+mod batches;
 mod codec;
 mod inspect;
 mod merge;

@@ -23,6 +23,7 @@ impl Transaction {
         &'a self,
         typed: &'a Typed<T, K, C>,
     ) -> TypedTransaction<'a, T, K, C> {
+        self.check_namespace(&typed.store);
         TypedTransaction { transaction: self, typed }
     }
 
@@ -53,6 +54,7 @@ impl Transaction {
         query: TypedQuery<T, K, C, S>,
     ) -> Result<Vec<KeyValue<T, K>>, Error> {
         let TypedQuery { typed, range, reverse, limit, cursor, .. } = query;
+        self.check_namespace(&typed.store);
 
         let rest = match cursor {
             Some(cursor) => cursor.rest_of(&range, reverse)?,

@@ -351,6 +351,7 @@ impl BulkClient {
                 idempotency_key: None,
                 id: Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 }),
                 lock_id: None,
+                service_version: None,
                 is_lenient: false,
                 timeout: cluster.request_timeout(),
             };

@@ -14,7 +14,7 @@ use crate::data_dir::manifest::NodeName;
 use crate::supervisor::client::{ClientIdentity, ForwardError};
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Nodes, Supervisor};
-use axon_core::wire::CLUSTER_ID;
+use axon_core::wire::{CLUSTER_ID, SERVICE_VERSION};
 use axon_server::routes_at;
 use axon_server::wire::event_source;
 use axon_server::wire::problem::{Code, Problem};
@@ -27,7 +27,7 @@ use axum::routing::any;
 use axum::{Extension, Router};
 
 /// The request headers that are forwarded.
-const HEADERS: [HeaderName; 11] = [
+const HEADERS: [HeaderName; 12] = [
     header::IF_MATCH,
     header::IF_NONE_MATCH,
     header::ACCEPT,
@@ -37,6 +37,7 @@ const HEADERS: [HeaderName; 11] = [
     header::CONTENT_ENCODING,
     header::CONTENT_RANGE,
     HeaderName::from_static(CLUSTER_ID),
+    HeaderName::from_static(SERVICE_VERSION),
     HeaderName::from_static("idempotency-key"),
     HeaderName::from_static("last-event-id"),
     HeaderName::from_static("x-request-id"),

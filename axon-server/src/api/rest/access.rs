@@ -7,6 +7,7 @@ use super::conditions;
 use super::openapi::responses::{PRECONDITION, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, Request, json, path_parameter, receive_json};
+use crate::auth::tokens::{DAY_SECONDS, TOKEN_DAYS_MAX};
 use crate::service::Call;
 use crate::wire::access::{
     AuthenticationRequest, ClusterIdentity, LoginRequest, Me, NewToken, PasswordRequest,
@@ -24,9 +25,7 @@ use std::sync::Arc;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// The value of `user` that lists the tokens of all users.
 const ALL_USERS: &str = "*";
-const DAY_SECONDS: u64 = 24 * 3600;
 const TOKEN_DAYS_DEFAULT: u64 = 90;
-const TOKEN_DAYS_MAX: u64 = 3650;
 
 problems! {
     AccessProblems = REPLICA;

@@ -223,6 +223,15 @@ impl ResultLine {
         Self::new(index, Reply::Get { kv: found.map(Envelope::new), revision: revision.0 })
     }
 
+    fn of_snapshot(index: usize, snapshot: &LocalSnapshot) -> Self {
+        let reply = Reply::Snapshot {
+            revision: snapshot.revision().0,
+            expired_upto: snapshot.expired_upto(),
+            minimum_version: snapshot.minimum_version(),
+        };
+        Self::new(index, reply)
+    }
+
     /// Keeps as much of `memory` as the line needs, if the line is large.
     fn charged(self, mut memory: Permit) -> Self {
         if self.bytes.len() <= CALL_BYTES {
@@ -339,9 +348,11 @@ impl BatchContext {
                     idempotency_key,
                     id,
                     lock_id,
+                    service_version: call.service_version,
                     is_lenient: false,
                     timeout,
                 };
+                let request = request.for_version(parsed.service_version);
                 return Box::pin(self.write(index, request, needed)).await;
             }
             BatchAction::Lease(id) => Box::pin(self.lease(index, id, timeout)).await?,
@@ -350,6 +361,10 @@ impl BatchContext {
                 let snapshot = self.snapshot(consistency, at, ReadKeys::One(&key), timeout).await?;
                 self.get(index, snapshot.hiding(parsed.expired_upto), key).await?
             }
+            BatchAction::GetMany(keys) => {
+                let snapshot = self.snapshot(consistency, at, ReadKeys::All, timeout).await?;
+                Box::pin(self.get_many(index, snapshot.hiding(parsed.expired_upto), keys)).await?
+            }
             BatchAction::LockKeys(name, part) => {
                 let snapshot =
                     self.snapshot(consistency, None, ReadKeys::One(&name), timeout).await?;
@@ -357,9 +372,7 @@ impl BatchContext {
             }
             BatchAction::Snapshot => {
                 let snapshot = self.snapshot(consistency, at, ReadKeys::All, timeout).await?;
-                let revision = snapshot.revision().0;
-                let expired_upto = snapshot.expired_upto();
-                ResultLine::new(index, Reply::Snapshot { revision, expired_upto })
+                ResultLine::of_snapshot(index, &snapshot)
             }
             BatchAction::Committed => {
                 let missing = || Problem::bad_request("`committed` needs `idempotency`");
@@ -437,6 +450,38 @@ impl BatchContext {
             snapshot.get(&key).map(|found| ResultLine::of_get(index, found.as_ref(), revision))
         };
         Ok(Box::pin(self.call.cluster.scan(read)).await?.charged(memory))
+    }
+
+    /// Reads the first of `keys`: as many as fit into a page, and at least one.
+    async fn get_many(
+        &self,
+        index: usize,
+        snapshot: LocalSnapshot,
+        keys: Vec<Bytes>,
+    ) -> Result<ResultLine, Problem> {
+        keys.iter().try_for_each(|key| self.call.store.check_key(key))?;
+        let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
+
+        let read = move || {
+            let mut found = Vec::with_capacity(keys.len());
+            let mut bytes = 0;
+            for key in &keys {
+                let item = snapshot.get(key)?;
+                bytes += item.as_ref().map_or(0, KeyValue::size);
+                if bytes > PAGE_BYTES_MAX && !found.is_empty() {
+                    break;
+                }
+                found.push(item);
+            }
+
+            let reply = Reply::GetMany {
+                items: found.iter().map(|item| item.as_ref().map(Envelope::new)).collect(),
+                revision: snapshot.revision().0,
+                expired_upto: snapshot.expired_upto(),
+            };
+            Ok::<_, Error>(ResultLine::new(index, reply))
+        };
+        Ok(self.call.cluster.scan(read).await?.charged(memory))
     }
 
     /// Encodes the result of a get, unless it needs a reservation. Either way, its value counts
@@ -579,6 +624,9 @@ fn class_of(action: &BatchAction) -> Class {
 fn needed(action: &BatchAction) -> Vec<Permission> {
     match action {
         BatchAction::Get(key) => vec![Permission::Read(KeyRange::key(key))],
+        BatchAction::GetMany(keys) => {
+            keys.iter().map(KeyRange::key).map(Permission::Read).collect()
+        }
         BatchAction::LockKeys(name, _) => vec![Permission::read_queue(name)],
         BatchAction::Write(write) => write.needed_permissions(),
         BatchAction::Snapshot

@@ -1,9 +1,9 @@
 //! Status and administration of the cluster.
 
-use super::openapi::responses::{QUORUM, REPLICA, problems};
+use super::openapi::responses::{BODY, QUORUM, REPLICA, problems};
 use super::params::{Params, parse_digits};
 use super::{Answer, Request};
-use super::{json, json_document, path_parameter};
+use super::{json, json_document, path_parameter, receive_json};
 use crate::net::receive::ReceivedBody;
 use crate::service::{Call, Question};
 use crate::wire;
@@ -23,6 +23,7 @@ problems! {
     AskProblems = [Code::NotFound], REPLICA;
     ChangeProblems = [Code::NotFound, Code::Conflict], QUORUM;
     UpgradeProblems = [Code::Conflict], QUORUM;
+    MinimumProblems = [Code::Conflict, Code::UpgradeNeeded], BODY, QUORUM;
     TransferProblems = [Code::NotFound, Code::Conflict, Code::TooLarge], QUORUM;
 }
 
@@ -157,6 +158,25 @@ pub(crate) async fn finish_upgrade(call: Arc<Call>, request: Request) -> Answer 
     let version = call.cluster.finish_upgrade().await?;
     call.set_audit_object(version.to_string());
     upgrade_status(call, request).await
+}
+
+/// Raises the minimum version of the service, if every member that embeds it has that version.
+///
+/// From then on, older builds of the service cannot start or join, and clients that state an older
+/// version in `X-Axon-Service-Version` are refused. The minimum is never lowered.
+#[utoipa::path(
+    post, path = "/v1/upgrade/service", tag = "cluster",
+    request_body(content = wire::cluster::MinimumVersionRequest, example = json!({"minimum": 2})),
+    responses((status = 200, description = "The minimum is at least this version.", body = wire::Success), MinimumProblems),
+)]
+pub(crate) async fn raise_minimum_version(call: Arc<Call>, request: Request) -> Answer {
+    let parse = |body: &[u8]| wire::parse_object(body, r#"{"minimum":2}"#);
+    let wire::cluster::MinimumVersionRequest { minimum } =
+        receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
+
+    call.set_audit_object(minimum.to_string());
+    call.cluster.raise_minimum_version(minimum).await?;
+    Ok(json(&wire::Success::PLAIN))
 }
 
 /// Returns the id of `member`, which is `id:` and an id, an id alone, or a name.

@@ -174,6 +174,8 @@ fn replica_config(values: &ArgValues, peer_listen: &HostPort) -> Result<Config, 
     config.history = History::Keep { bytes: values.history_bytes, age: values.history_age };
     // This process only serves the store, so the replica needs no runtime of its own.
     config.runtime = RuntimeChoice::Callers;
+    // Nor does it look at values, so it suits every version of a service.
+    config.service_version = None;
     if values.read_replica {
         config.promotion = Promotion::Never;
     } else if values.learner {

@@ -139,6 +139,10 @@ export type Node = {
 	 */
 	disk_low: boolean | null;
 	version: string | null;
+	/**
+	 * The version of the service that embeds it, if that states one.
+	 */
+	service_version: number | null;
 };
 
 /**

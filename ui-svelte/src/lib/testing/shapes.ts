@@ -41,6 +41,7 @@ export function aNode(but: Partial<Node> = {}): Node {
 		disk_free: 1_000_000_000,
 		disk_low: false,
 		version: '0.1.0',
+		service_version: null,
 		...but
 	};
 }

@@ -19,6 +19,7 @@ pub(super) const ANY: &[Code] = &[
     Code::Forbidden,
     Code::RequestTimeout,
     Code::OtherCluster,
+    Code::ServiceTooOld,
     Code::HeadersTooLarge,
     Code::Internal,
     Code::TooManyConnections,

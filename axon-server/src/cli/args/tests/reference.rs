@@ -67,9 +67,9 @@ fn the_reference_of_settings_is_current() {
 fn every_setting_of_the_library_has_a_flag() {
     /// Fields that the program derives: from `--join` and `--members`, `--advertise`,
     /// `--secret-file`, `--learner` and `--read-replica`, and its runtime. A server is never in
-    /// memory.
-    const DERIVED: [&str; 6] =
-        ["in_memory", "promotion", "origin", "api_address", "secret", "runtime"];
+    /// memory, and belongs to no service.
+    const DERIVED: [&str; 7] =
+        ["in_memory", "promotion", "origin", "api_address", "secret", "runtime", "service_version"];
     /// Fields that tests and benchmarks set, and that no operator needs.
     const UNTUNED: [&str; 4] =
         ["log_cache_bytes", "checkpoint_interval", "gossip_interval", "disk_reserve_bytes"];

@@ -95,6 +95,9 @@ export function processFacts(node: Node, now: number): Fact[] {
 		},
 		{ label: 'Version', value: node.version }
 	];
+	if (node.service_version !== null) {
+		facts.push({ label: 'Service version', value: String(node.service_version) });
+	}
 	if (node.managed) {
 		const value = node.desired_running ? 'running' : 'stopped';
 		facts.unshift({ label: 'Desired state', value, text: true });
