@@ -86,7 +86,7 @@ test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, th
 	scripts/test.sh --doc
 	scripts/test-ignored.sh expensive
 	AXON_TEST_ALONE=1 scripts/test.sh --test integration -- --include-ignored --test-threads 1 $(LATENCY_TESTS)
-	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --bin faults --bin load
+	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --test rolling_upgrade --bin faults --bin load
 	if [ -e $(TARGET)/etcd-clients/ready ]; then scripts/test-ignored.sh 'needs etcd'; fi
 	if unshare --mount true 2>/dev/null || unshare --mount -r true; then scripts/test-ignored.sh 'needs mounts'; else $(SKIP); fi
 	if [ $$EUID = 0 ]; then scripts/test-ignored.sh 'needs root'; else $(SKIP); fi

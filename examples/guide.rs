@@ -29,6 +29,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     outcomes(&store).await?;
     idempotency(&store).await?;
     ranges(&store).await?;
+    batches(&store).await?;
     watching(&store).await?;
     typed_keys(&store).await?;
     indexes(&store).await?;
@@ -202,6 +203,17 @@ async fn ranges(store: &Store) -> Result<(), Error> {
     Ok(())
 }
 
+async fn batches(store: &Store) -> Result<(), Error> {
+    store.put_many((0..2_000).map(|number| (format!("seat/{number}"), "free"))).await?;
+    let seats = store.get_many(["seat/7", "seat/2000"]).await?;
+    assert!(seats.items[0].is_some() && seats.items[1].is_none());
+
+    let tenant = store.namespace("tenants/7/");
+    tenant.put("color", "red").await?;
+    assert!(store.get("tenants/7/color").await?.is_some());
+    Ok(())
+}
+
 async fn typed_keys(store: &Store) -> Result<(), Error> {
     let charges = store.typed::<u32>("charges/").keys::<(String, u64)>();
     charges.put(("ann", 41), &250).await?;
@@ -287,33 +299,21 @@ async fn change_a_key(store: &Store) -> Result<(), Error> {
     let old = store.typed::<String>("orders/").keys::<u32>();
     let new = store.typed::<String>("orders-v2/").keys::<u64>();
 
-    // Left by the time when only some processes wrote both prefixes.
-    old.put(1, &"pears".into()).await?;
-    new.put(3, &"deleted since".into()).await?;
+    old.put_many([(1, "pears".to_owned()), (2, "plums".to_owned())]).await?;
 
-    let id = 2_u32;
-    let order = "plums".to_owned();
-    let write_both = async |tx: &Transaction| {
-        tx.typed(&old).put(id, &order)?;
-        tx.typed(&new).put(u64::from(id), &order)?;
-        Ok::<_, Error>(())
-    };
-    store.transact(write_both).await?;
-
-    store.delete_range_in_batches(new.range(..)).await?;
     let mut orders = old.range(..).stream().await?;
     while let Some(entry) = orders.next().await {
         let id = entry?.key;
-        let copy = async |tx: &Transaction| {
+        let move_order = async |tx: &Transaction| {
             if let Some(order) = tx.typed(&old).entry(id).await? {
                 tx.typed(&new).put(u64::from(id), &order.value)?.expiry(Expiry::of(&order));
+                tx.typed(&old).delete(id);
             }
             Ok::<_, Error>(())
         };
-        store.transact(copy).await?;
+        store.transact(move_order).await?;
     }
 
-    store.delete_range_in_batches(old.range(..)).await?;
     assert!(new.range(..).page().await?.items.iter().map(|entry| entry.key).eq([1, 2]));
     Ok(())
 }
@@ -323,7 +323,8 @@ async fn coordination(store: &Store) -> Result<(), Error> {
     store.put("services/web/1", "10.0.0.7:80").lease(&lease).await?;
 
     let ttl = Duration::from_secs(10);
-    let registration = store.register("services/web/2", "10.0.0.8:80", ttl).await?;
+    let starting = store.wait_for_cluster(Duration::MAX);
+    let registration = starting.register("services/web/2", "10.0.0.8:80", ttl).await?;
     assert!(registration.is_registered());
 
     store.put("session/7", "ann").ttl(Duration::from_mins(30)).await?;
@@ -345,6 +346,16 @@ async fn coordination(store: &Store) -> Result<(), Error> {
     let leader = store.election("scheduler").leader().await?.expect("there is one");
     assert_eq!(leader.value, "10.0.0.7:80");
     assert_eq!(leader.create_revision, leadership.token());
+
+    let election = store.election("reports");
+    let reporting = election.run("10.0.0.7:80", async |term| {
+        let report = async |tx: &Transaction| {
+            term.fence(tx).await?;
+            tx.add("reports", 1)
+        };
+        store.transact(report).await
+    });
+    reporting.await?;
     Ok(())
 }
 
