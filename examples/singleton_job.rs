@@ -1,5 +1,5 @@
 //! A job that runs in one of several processes at a time, and moves to another one when its process
-//! dies or hangs.
+//! dies or its runtime is blocked.
 //!
 //! Each process campaigns in the same election, and the leader does the job. No clock can rule out
 //! that a former leader goes on for a moment. So each term has a *fencing token*, which is higher

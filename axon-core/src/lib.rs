@@ -171,7 +171,7 @@ pub use store::{
     Expect, Expiry, Fetched, Index, IndexEntries, Json, KeyValueStream, KeyVersion, Leadership,
     Lease, LeaseStatus, Leases, Listing, Live, LiveStatus, LockGuard, LockRequest, Op, OpResult,
     Page, PendingPut, PutRequest, Query, ReadConsistency, ReadOnly, Registration,
-    RegistrationEvent, Restore, SkipReason, Skipped, Snapshot, Store, Swap, Transacted,
+    RegistrationEvent, Restore, Selection, SkipReason, Skipped, Snapshot, Store, Swap, Transacted,
     Transaction, TxnRequest, TxnResult, Typed, TypedEvent, TypedQuery, TypedTransaction,
     TypedWatch, Undo, UndoPlan, UnknownFields, Watch, Watcher, WholeRange, Written, WrittenMany,
 };

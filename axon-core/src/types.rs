@@ -265,6 +265,9 @@ pub struct KeyValue<V = Bytes, K = Bytes> {
     /// Whether the key is data, although it is named after its lease like a lock key.
     #[serde(skip)]
     pub(crate) is_data: bool,
+    /// Whether it is a lock key, although a namespace has removed the name of its queue.
+    #[serde(skip)]
+    pub(crate) is_outer_lock_key: bool,
 }
 
 impl<V, K> KeyValue<V, K> {
@@ -279,13 +282,24 @@ impl<V, K> KeyValue<V, K> {
             lease: None,
             expires_at: None,
             is_data: false,
+            is_outer_lock_key: false,
         }
     }
 
     /// Returns the same version with another `key` and `value`, such as the decoded ones.
     pub(crate) fn with<W, L>(&self, key: L, value: W) -> KeyValue<W, L> {
         let Self { create_revision, mod_revision, version, lease, expires_at, is_data, .. } = *self;
-        KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at, is_data }
+        KeyValue {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version,
+            lease,
+            expires_at,
+            is_data,
+            is_outer_lock_key: self.is_outer_lock_key,
+        }
     }
 }
 
@@ -301,7 +315,7 @@ impl<V, K: AsRef<[u8]>> KeyValue<V, K> {
     /// Reports whether the key is in the queue of a lock or an election, rather than data.
     #[must_use]
     pub fn is_lock_key(&self) -> bool {
-        self.queue().is_some()
+        self.is_outer_lock_key || self.queue().is_some()
     }
 
     /// Returns the name of the lock or the election whose queue the key is in.

@@ -73,6 +73,33 @@ async fn the_minimum_waits_for_every_member_and_then_refuses_older_builds() {
 }
 
 #[tokio::test]
+async fn a_raise_does_not_overtake_a_rollback() {
+    let cluster = TestCluster::start_with(version(2)).await.unwrap();
+    let first = cluster.replica(0);
+    until("all versions are recorded", async || {
+        first
+            .members()
+            .unwrap()
+            .iter()
+            .all(|member| member.service_version == Some(2))
+            .then_some(())
+    })
+    .await;
+
+    // The restart returns when the new version is recorded, which is after the raise has begun.
+    let stopped = cluster.replica(2);
+    let raising = async {
+        while cluster.replica(2).config().service_version == stopped.config().service_version {
+            tokio::task::yield_now().await;
+        }
+        first.raise_minimum_version(2).await
+    };
+    let (restarted, raised) = tokio::join!(cluster.restart_with(2, version(1)), raising);
+    assert!(matches!(raised, Err(Error::Conflict { .. })), "{raised:?}");
+    restarted.unwrap();
+}
+
+#[tokio::test]
 async fn a_removed_member_and_one_without_a_version_are_no_obstacle() {
     let cluster = TestCluster::start_with(version(2)).await.unwrap();
     cluster.add_with(|config| config.service_version = None).await.unwrap();
@@ -98,8 +125,15 @@ async fn an_older_build_changes_nothing_on_disk_and_a_backup_keeps_the_minimum()
         backup.extend(part);
     }
     drop(parts);
+    let cluster_id = replica.status().unwrap().cluster_id;
     replica.shutdown().await.unwrap();
 
+    let before = contents(root.path());
+    assert_too_old(builder("first", 1).start().await);
+    assert!(contents(root.path()) == before);
+
+    let survey = builder("first", 2).survey(&[root.path().join("first")]).unwrap();
+    survey.recover(cluster_id, true).await.unwrap();
     let before = contents(root.path());
     assert_too_old(builder("first", 1).start().await);
     assert!(contents(root.path()) == before);

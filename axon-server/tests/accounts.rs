@@ -81,3 +81,11 @@ async fn mistakes_are_refused() {
         assert!(matches!(error, Error::InvalidRequest { .. }), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_test_cluster_can_have_users() {
+    let cluster = axon_core::testing::TestCluster::start_replicas(1, |_| {}).await.unwrap();
+    let accounts = Accounts::new(&cluster.replica(0));
+    accounts.set_role("admins", [Permission::ADMIN]).await.unwrap();
+    accounts.set_user("admin", ["admins"], Some(PASSWORD)).await.unwrap();
+}

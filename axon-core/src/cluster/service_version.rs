@@ -7,7 +7,7 @@ use crate::replica::service_version;
 impl Cluster {
     /// Raises the cluster's minimum [version of your service](crate::Builder::service_version) to
     /// `version`, if every member has at least that. A member that is down counts with the version
-    /// that it last ran. Returns once this replica has applied the change.
+    /// that it last reported. Returns once this replica has applied the change.
     ///
     /// Until then, you can roll any member back. From then on, an older build neither starts nor
     /// joins, and an older client is refused, so your service can write what only new builds read:

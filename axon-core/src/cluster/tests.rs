@@ -367,6 +367,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<PeerRequest> {
         PeerRequest::Leases(Vec::new()),
         PeerRequest::Host(bytes::Bytes::new()),
         PeerRequest::ProbeLeader,
+        PeerRequest::ServiceVersion,
     ]
 }
 
@@ -392,6 +393,7 @@ fn senders(request: &PeerRequest) -> &'static [&'static str] {
         | PeerRequest::Remove(_)
         | PeerRequest::Release(_)
         | PeerRequest::ConfiguredVoters
+        | PeerRequest::ServiceVersion
         | PeerRequest::Term
         | PeerRequest::ProbeLeader
         | PeerRequest::ReadIndexInTerm(_)

@@ -529,7 +529,7 @@ fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageEr
     }
 
     if new_files.exists() {
-        for name in engine_files.chain(["identity"]) {
+        for name in engine_files.chain([identity::MINIMUM_NAME, "identity"]) {
             if move_file(name, &new_files, path)? {
                 return Ok(true);
             }

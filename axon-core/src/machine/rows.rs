@@ -249,7 +249,17 @@ impl<B> VersionRow<B> {
     pub fn key_value<V, K>(&self, key: K, value: V) -> KeyValue<V, K> {
         let Self { create_revision, mod_revision, version, lease, is_data, .. } = *self;
         let expires_at = self.deadline.map(|deadline| time(deadline.wall_millis));
-        KeyValue { key, value, create_revision, mod_revision, version, lease, expires_at, is_data }
+        KeyValue {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version,
+            lease,
+            expires_at,
+            is_data,
+            is_outer_lock_key: false,
+        }
     }
 }
 

@@ -297,6 +297,7 @@ mod tests {
             lease: None,
             expires_at: None,
             is_data: false,
+            is_outer_lock_key: false,
         };
         let large = |key_values| {
             let results = vec![OpOutcome::Got(Some(key_value.clone())); key_values];

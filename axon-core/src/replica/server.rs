@@ -202,6 +202,9 @@ impl Replica {
             PeerRequest::Join(_) | PeerRequest::Replace(_) | PeerRequest::JoinAtMinimum { .. } => {
                 Box::pin(requests::join(context, client, changes, peer, request)).await
             }
+            PeerRequest::ServiceVersion => {
+                PeerReply::ServiceVersion(context.config.service_version)
+            }
             PeerRequest::Release(id) => requests::release(context, changes, id).await,
             PeerRequest::Announce(_)
             | PeerRequest::Promote(_)

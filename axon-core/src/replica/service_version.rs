@@ -14,15 +14,21 @@ use crate::error::Error;
 use crate::machine::commands::{LoggedCommand, Outcome, RaiseMinimumVersion, RecordServiceVersion};
 use crate::machine::metadata::VERSION_4;
 use crate::raft::engine::members::MemberEntry;
+use crate::raft::peers::is_majority;
+use crate::raft::peers::message::{PeerReply, PeerRequest};
 use crate::store::{Deadline, unexpected};
 use crate::types::NodeId;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a raise waits for the records of members that have just started.
 const RECORD_WAIT: Duration = TICK.saturating_mul(4);
 /// How often it looks for them.
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long it waits for a member to tell its version.
+const ASK_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Keeps the record of this replica up to date, until it stops.
 pub(super) async fn run(context: Arc<ReplicaContext>, client: Arc<RaftClient>) {
@@ -86,7 +92,7 @@ pub(crate) async fn raise_minimum(
         record(context, client, timeout).await?;
     }
     let waiting = Deadline::after(context.peers.deadline(RECORD_WAIT));
-    while let Err(refusal) = check_members(context, minimum) {
+    while let Err(refusal) = check_members(context, minimum).await {
         waiting.check().map_err(|_| refusal)?;
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
@@ -101,7 +107,7 @@ pub(crate) async fn raise_minimum(
     match outcome {
         Outcome::Done => Ok(()),
         Outcome::Rejected(rejection) => {
-            check_members(context, minimum)?;
+            check_members(context, minimum).await?;
             Err(Error::conflict(rejection.to_string()))
         }
         other => Err(unexpected(&other)),
@@ -117,33 +123,56 @@ async fn catch_up(context: &ReplicaContext, client: &RaftClient) -> Result<(), E
     tokio::time::timeout(deadline.left(), applied).await.map_err(|_| deadline.error())
 }
 
-/// Fails with the members whose records do not allow `minimum`.
-fn check_members(context: &ReplicaContext, minimum: u32) -> Result<(), Error> {
+/// Fails with the members that do not allow `minimum`, by their records or by what they run now.
+///
+/// A member that was just rolled back has not corrected its record yet. So a majority of the voters
+/// must answer: otherwise such members could supply the quorum for a raise that halts them.
+async fn check_members(context: &ReplicaContext, minimum: u32) -> Result<(), Error> {
+    let members = context.raft.members();
+    let asking = members.iter().map(|entry| ask(context, entry));
+    let running: BTreeMap<_, _> = join_all(asking).await.into_iter().flatten().collect();
     let versions = context.state.service_versions();
 
     let mut obstacles = Vec::new();
-    for MemberEntry { id, member, .. } in context.raft.members() {
-        if versions.allows(id, minimum) {
-            continue;
-        }
-
-        let name = member.name;
-        let version = versions.of(id).unwrap_or_default();
-        obstacles.push(if id == context.raft.id() || context.peers.is_alive(id) {
-            format!("{name} runs version {version}: deploy the new build there")
-        } else {
-            format!(
-                "{name} is down, and last ran version {version}: start it with the new build, or \
-                 remove it"
-            )
-        });
+    for MemberEntry { id, member, .. } in members {
+        let obstacle = match (running.get(&id), versions.of(id)) {
+            (Some(Some(version)), _) if *version < minimum => {
+                format!("runs version {version}: deploy the new build there")
+            }
+            _ if versions.allows(id, minimum) => continue,
+            (Some(_), _) => "has not recorded its version yet".into(),
+            (None, Some(version @ 1..)) => format!(
+                "is down, and last ran version {version}: start it with the new build, or remove it"
+            ),
+            (None, _) => "is down, and has reported no version: start it, or remove it".into(),
+        };
+        obstacles.push(format!("{} {obstacle}", member.name));
     }
 
+    if obstacles.is_empty() && !is_majority(&context.raft.configs(), |id| running.contains_key(&id))
+    {
+        obstacles.push("too few voters have answered".into());
+    }
     if obstacles.is_empty() {
         return Ok(());
     }
+
     let obstacles = obstacles.join("; ");
     Err(Error::conflict(format!(
         "not all members have version {minimum} of the service: {obstacles}"
     )))
+}
+
+/// Asks a member which version it runs. Returns that with its id, if it answers.
+async fn ask(context: &ReplicaContext, entry: &MemberEntry) -> Option<(NodeId, Option<u32>)> {
+    let MemberEntry { id, member, .. } = entry;
+    if *id == context.raft.id() {
+        return Some((*id, context.config.service_version));
+    }
+
+    let request = PeerRequest::ServiceVersion;
+    match context.peers.ask_anew(*id, &member.peer_address, &request, ASK_DEADLINE).await.ok()? {
+        PeerReply::ServiceVersion(version) => Some((*id, version)),
+        _ => None,
+    }
 }

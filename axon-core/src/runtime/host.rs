@@ -3,6 +3,9 @@
 //! Axon has threads of its own, so it goes on while the service hangs. It finds that out with a
 //! probe: an empty task on the service's runtime. A probe has no timer, so it also works if that
 //! runtime has none, or has paused its clock.
+//!
+//! A probe waits behind all tasks that were spawned before it. So it also succeeds once the runtime
+//! has finished any other work: a long queue is no stall.
 
 use super::{lock, now, simulation};
 use std::collections::BTreeMap;
@@ -10,6 +13,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
+
+/// How often a probe that is still queued looks for other progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The tokio runtime of a caller. Without one, every probe succeeds at once.
 #[derive(Debug, Clone, Default)]
@@ -33,14 +39,37 @@ impl HostRuntime {
         Self(handle.filter(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread))
     }
 
-    /// Waits until the runtime has run a new task. Until then, that task counts among `probes`, even
-    /// if this future is dropped.
+    /// Waits until the runtime makes progress. Until then, the wait counts among `probes`.
     pub(crate) async fn probe(&self, probes: &PendingProbes) -> Result<(), HostGone> {
         let Self(Some(handle)) = self else { return Ok(()) };
 
-        let pending = probes.add();
-        handle.spawn(async move { drop(pending) }).await.map_err(|_| HostGone)
+        let _pending = probes.add(now());
+        let worked_before = work_done(handle);
+        let mut task = handle.spawn(async {});
+        loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut task).await {
+                Ok(ran) => return ran.map_err(|_| HostGone),
+                Err(_) if work_done(handle) > worked_before => return Ok(()),
+                Err(_) => {}
+            }
+        }
     }
+
+    /// Keeps a stall that began at `since` among `probes` until it ends, although nobody waits for
+    /// the runtime any more.
+    pub(crate) fn record_stall(&self, probes: &PendingProbes, since: Instant) {
+        if let Self(Some(handle)) = self {
+            let pending = probes.add(since);
+            handle.spawn(async move { drop(pending) });
+        }
+    }
+}
+
+/// Returns how long the workers of a runtime have been busy. Each adds its time only between two
+/// tasks, so the sum stands still while all of them are blocked.
+fn work_done(runtime: &Handle) -> Duration {
+    let metrics = runtime.metrics();
+    (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum()
 }
 
 /// The probes that have not run yet. Clones share them.
@@ -50,21 +79,21 @@ pub(crate) struct PendingProbes(Arc<Mutex<ProbeTimes>>);
 #[derive(Default)]
 struct ProbeTimes {
     next_id: u64,
-    /// When each probe was spawned. The lowest id is the oldest.
+    /// When each probe was spawned.
     spawned_at: BTreeMap<u64, Instant>,
 }
 
 impl PendingProbes {
     /// Returns how long the oldest probe has waited.
     pub(crate) fn longest_wait(&self) -> Duration {
-        lock(&self.0).spawned_at.values().next().map_or(Duration::ZERO, Instant::elapsed)
+        lock(&self.0).spawned_at.values().min().map_or(Duration::ZERO, Instant::elapsed)
     }
 
-    fn add(&self) -> PendingProbe {
+    fn add(&self, spawned_at: Instant) -> PendingProbe {
         let mut times = lock(&self.0);
         let id = times.next_id;
         times.next_id += 1;
-        times.spawned_at.insert(id, now());
+        times.spawned_at.insert(id, spawned_at);
         PendingProbe { probes: self.clone(), id }
     }
 }

@@ -1,8 +1,8 @@
 //! The calls on single keys, and the entry points to ranges, watches, transactions and snapshots.
 
 use super::{
-    Applied, Deleted, PutRequest, Query, Snapshot, Store, TxnRequest, Watch, WholeRange, Write,
-    WriteResult, unexpected,
+    Applied, Deleted, PutRequest, Query, Selection, Snapshot, Store, TxnRequest, Watch, WholeRange,
+    Write, WriteResult, unexpected,
 };
 use crate::error::Error;
 use crate::txn::Txn;
@@ -114,7 +114,7 @@ impl Store {
     /// assert_eq!(store.range("a".."b").count().await?.count, 1);
     /// # Ok(()) }
     /// ```
-    pub fn range(&self, range: impl Into<KeyRange>) -> Query<WholeRange> {
+    pub fn range(&self, range: impl Into<Selection>) -> Query<WholeRange> {
         Query::new(self.clone(), range.into())
     }
 
@@ -140,7 +140,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub fn watch(&self, key: impl AsRef<[u8]>) -> Watch {
-        Watch::new(self.clone(), KeyRange::key(key))
+        Watch::new(self.clone(), KeyRange::key(key).into())
     }
 
     /// Creates a transaction of compares and operations, which takes one round trip. To compute the

@@ -96,11 +96,11 @@ impl Store {
     /// assert!(found.items[0].is_some() && found.items[1].is_none());
     /// # Ok(()) }
     /// ```
-    pub async fn get_many(
+    pub fn get_many(
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
-    ) -> Result<Fetched, Error> {
-        self.fetch(None, keys.into_iter().map(key_bytes).collect()).await
+    ) -> BoxFuture<'_, Result<Fetched, Error>> {
+        self.fetch(None, keys.into_iter().map(key_bytes).collect()).boxed()
     }
 
     /// Reads `keys` at the revision `at`, or at the newest one.

@@ -1,9 +1,9 @@
 //! Range deletes: atomically as one command, or in batches for a range of any size.
 
-use super::{DeletedRange, Op, OpResult, Store, Write, WriteResult, unexpected};
+use super::{DeletedRange, Op, OpResult, Selection, Store, Write, WriteResult, unexpected};
 use crate::error::{Error, Rejection};
 use crate::runtime;
-use crate::types::{KeyRange, Revision};
+use crate::types::Revision;
 
 impl Store {
     /// Removes the keys of `range`, atomically and under one revision. Skips
@@ -28,7 +28,7 @@ impl Store {
     /// assert_eq!((done.deleted, done.revision.0), (2, 4));
     /// # Ok(()) }
     /// ```
-    pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<DeletedRange, Error> {
+    pub async fn delete_range(&self, range: impl Into<Selection>) -> Result<DeletedRange, Error> {
         let done = self.txn().then([Op::delete_range(range)]).commit().await?;
         match done.results[..] {
             [OpResult::DeleteRange { deleted }] => {
@@ -51,9 +51,11 @@ impl Store {
     /// As [`put`](Self::put) in the first batch, and [`Error::PartlyApplied`] after it.
     pub async fn delete_range_in_batches(
         &self,
-        range: impl Into<KeyRange>,
+        range: impl Into<Selection>,
     ) -> Result<DeletedRange, Error> {
-        self.runtime().run(self.delete_in_batches(Write::DeleteBatch(range.into()))).await
+        let Selection { range, namespace } = range.into();
+        self.check_namespace(namespace.as_ref())?;
+        self.runtime().run(self.delete_in_batches(Write::DeleteBatch(range))).await
     }
 
     /// Repeats `write` until it has removed all keys of its range or its lease.

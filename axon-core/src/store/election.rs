@@ -46,7 +46,7 @@ impl Store {
 }
 
 impl Election {
-    /// Sets how long a leader that has died or hangs stays the leader: at least 1 s, default 10 s.
+    /// Sets how long a leader that has died or whose runtime hangs stays the leader: at least 1 s, default 10 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.request.ttl = ttl;
         self

@@ -25,6 +25,8 @@ impl Election {
     ///   [`Unavailable`](ErrorKind::Unavailable) and [`Expired`](ErrorKind::Expired),
     ///   [`Error::Conflict`], [`Error::Held`], and the loss of the leadership. To end the call with
     ///   an error of your own, return it inside the `Ok`.
+    /// * The leadership also ends if the whole runtime is [blocked](super::Lease). If only `work` is
+    ///   stuck, it does not: give each of its steps a timeout.
     /// * Campaigns wait through any outage, and for a cluster that does not exist yet. They ignore
     ///   the store's idempotency key.
     ///

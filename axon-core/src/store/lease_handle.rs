@@ -29,7 +29,7 @@ const DROP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// * When the last clone is dropped, the lease is revoked in the background, and its keys are
 ///   removed. If the process dies instead, the lease ends after its time to live.
 /// * It is renewed only while the tokio runtime that took it runs tasks. If all threads of that
-///   runtime are blocked, or it shuts down, the lease ends after its time to live. That holds for a
+///   runtime are blocked, or it shuts down, the lease ends within its time to live. That holds for a
 ///   client too, and whether or not the runtime's clock is paused. A lease that was taken outside
 ///   of any runtime, or with [`Store::ignoring_stalls`], is renewed while the process runs.
 /// * When its replica is shut down, the lease is lost. It is revoked if you drop it within a

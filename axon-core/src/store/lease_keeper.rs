@@ -29,7 +29,7 @@ pub(super) enum LeaseLoss {
     #[error("no keepalive was sent within its TTL, because this process was paused or overloaded")]
     Paused,
     #[error(
-        "the runtime that took it ran no task within its TTL: move blocking work to \
+        "the runtime that took it was blocked when it was due for renewal: move blocking work to \
          `spawn_blocking`, or use `Store::ignoring_stalls`"
     )]
     HostStalled,
@@ -167,7 +167,8 @@ where
     }
 
     // While requests fail, the deadline may also fall into a probe that has only just begun.
-    if probing_since.is_some_and(|since| since.elapsed() >= RETRY_INTERVAL) {
+    if let Some(since) = probing_since.filter(|since| since.elapsed() >= RETRY_INTERVAL) {
+        store.record_stall(since);
         return Err(LeaseLoss::HostStalled);
     }
     Err(last_error.map_or(LeaseLoss::Unanswered, LeaseLoss::Failed))

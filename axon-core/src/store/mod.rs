@@ -64,6 +64,7 @@ pub(crate) use lease_handle::HeldLeases;
 pub use lease_handle::Lease;
 pub use live::{Entries, Index, IndexEntries, Live, LiveStatus};
 pub use lock::{LockGuard, LockRequest};
+pub use namespace::Selection;
 pub use ops::{Compare, Expiry, Op};
 pub(crate) use optimistic::Contention;
 pub use optimistic::{PendingPut, RESULT_BYTES_MAX, Transacted, Transaction};

@@ -2,6 +2,7 @@
 //!
 //! They hide the format of the log, which is in `txn.rs`.
 
+use super::Selection;
 use crate::error::Error;
 use crate::txn::{RawCompare, RawExpiry, RawOp, Relation, Target, Txn};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
@@ -80,12 +81,32 @@ impl From<Compare> for RawCompare {
 /// An operation of a [transaction](super::Store::txn).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "an operation does nothing outside of a transaction"]
-pub struct Op(pub(crate) RawOp);
+pub struct Op {
+    pub(super) raw: RawOp,
+    /// Those of its ranges: see [`Selection`].
+    pub(super) namespaces: Vec<Bytes>,
+}
 
 impl Op {
+    pub(super) const fn of(raw: RawOp) -> Self {
+        Self { raw, namespaces: Vec::new() }
+    }
+
+    /// Returns the operations of a branch, and adds their namespaces to `namespaces`.
+    pub(super) fn branch(
+        ops: impl IntoIterator<Item = Self>,
+        namespaces: &mut Vec<Bytes>,
+    ) -> Vec<RawOp> {
+        let split = |op: Self| {
+            namespaces.extend(op.namespaces);
+            op.raw
+        };
+        ops.into_iter().map(split).collect()
+    }
+
     /// Reads `key`.
     pub fn get(key: impl AsRef<[u8]>) -> Self {
-        Self(RawOp::get(key))
+        Self::of(RawOp::get(key))
     }
 
     /// Reads the first `limit` keys of `range`, in order: at least 1, and at most
@@ -93,13 +114,17 @@ impl Op {
     ///
     /// Put it before the operations that change keys in `range`. After one of them, the transaction
     /// fails with [`Rejection::RangeAfterWrite`](crate::Rejection::RangeAfterWrite).
-    pub fn range(range: impl Into<KeyRange>, limit: usize) -> Self {
-        Self(RawOp::Range { range: range.into(), limit: limit as u64 })
+    pub fn range(range: impl Into<Selection>, limit: usize) -> Self {
+        let Selection { range, namespace } = range.into();
+        Self {
+            raw: RawOp::Range { range, limit: limit as u64 },
+            namespaces: Vec::from_iter(namespace),
+        }
     }
 
     /// Stores `value` under `key`, which then does not expire.
     pub fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
-        Self(RawOp::put(key, value))
+        Self::of(RawOp::put(key, value))
     }
 
     /// Stores `value` under `key`, which is deleted according to `expiry`.
@@ -108,30 +133,31 @@ impl Op {
         value: impl Into<Bytes>,
         expiry: impl Into<Expiry>,
     ) -> Self {
-        Self(RawOp::put_expiring(key, value, expiry.into()))
+        Self::of(RawOp::put_expiring(key, value, expiry.into()))
     }
 
     /// Changes when `key` expires, and keeps its value. The transaction fails with
     /// [`Rejection::KeyNotFound`](crate::Rejection::KeyNotFound) if the key is absent.
     pub fn set_expiry(key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> Self {
         let expiry = RawExpiry::from(expiry.into());
-        Self(RawOp::PutExpiring { key: key_bytes(key), value: None, expiry })
+        Self::of(RawOp::PutExpiring { key: key_bytes(key), value: None, expiry })
     }
 
     /// Adds `amount` to the number under `key`, like [`Store::add`](super::Store::add).
     pub fn add(key: impl AsRef<[u8]>, amount: i64) -> Self {
-        Self(RawOp::add(key, amount))
+        Self::of(RawOp::add(key, amount))
     }
 
     /// Removes `key`, like [`Store::delete`](super::Store::delete).
     pub fn delete(key: impl AsRef<[u8]>) -> Self {
-        Self(RawOp::delete(key))
+        Self::of(RawOp::delete(key))
     }
 
     /// Removes the keys of `range`, except for [lock keys](KeyValue::is_lock_key). Their number is
     /// limited by [`COST_MAX`](crate::limits::COST_MAX).
-    pub fn delete_range(range: impl Into<KeyRange>) -> Self {
-        Self(RawOp::delete_range(range))
+    pub fn delete_range(range: impl Into<Selection>) -> Self {
+        let Selection { range, namespace } = range.into();
+        Self { raw: RawOp::delete_range(range), namespaces: Vec::from_iter(namespace) }
     }
 
     /// Nests a transaction: applies `then` if all compares in `when` hold, and `or_else` otherwise.
@@ -148,18 +174,20 @@ impl Op {
         then: impl IntoIterator<Item = Self>,
         or_else: impl IntoIterator<Item = Self>,
     ) -> Self {
-        Self(RawOp::txn(Txn {
+        let mut namespaces = Vec::new();
+        let txn = Txn {
             when: when.into_iter().map(|compare| compare.0).collect(),
-            then: then.into_iter().map(|op| op.0).collect(),
-            or_else: or_else.into_iter().map(|op| op.0).collect(),
-        }))
+            then: Self::branch(then, &mut namespaces),
+            or_else: Self::branch(or_else, &mut namespaces),
+        };
+        Self { raw: RawOp::txn(txn), namespaces }
     }
 }
 
 #[cfg(feature = "serve")]
 impl From<RawOp> for Op {
     fn from(raw: RawOp) -> Self {
-        Self(raw)
+        Self::of(raw)
     }
 }
 

@@ -6,10 +6,12 @@
 //! pages.
 
 use super::stream::ReadLimits;
-use super::{Cursor, DeletedRange, KeyValueStream, RangeRead, Store, Watch, check_limit};
+use super::{
+    Cursor, DeletedRange, KeyValueStream, RangeRead, Selection, Store, Watch, check_limit,
+};
 use crate::error::{ConfigError, Error, Limit};
 use crate::txn::at_most;
-use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
+use crate::types::{KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use std::marker::PhantomData;
@@ -53,6 +55,8 @@ pub struct Query<S = ReadOnly> {
     store: Store,
     at: Option<Revision>,
     read: RangeRead,
+    /// That of the range: see [`Selection`].
+    namespace: Option<Bytes>,
     limits: ReadLimits,
     state: PhantomData<S>,
 }
@@ -157,8 +161,8 @@ impl<S> Query<S> {
     /// Returns the same query with the type that it has after any setting, for code that applies
     /// settings conditionally or in a loop.
     pub fn read_only(self) -> Query {
-        let Self { store, at, read, limits, .. } = self;
-        Query { store, at, read, limits, state: PhantomData }
+        let Self { store, at, read, namespace, limits, .. } = self;
+        Query { store, at, read, namespace, limits, state: PhantomData }
     }
 
     /// Reads at most `items` key-values. A page takes up to [`LIMIT_MAX`], and has
@@ -337,7 +341,8 @@ impl<S> Query<S> {
     /// ```
     pub async fn count(self) -> Result<Counted, Error> {
         if self.limits == ReadLimits::default() {
-            let Self { store, at, read, .. } = self;
+            let Self { store, at, read, namespace, .. } = self;
+            store.check_namespace(namespace.as_ref())?;
             return store.runtime().run(store.backend.count(store.read_options(at), &read)).await;
         }
 
@@ -412,7 +417,8 @@ impl<S> Query<S> {
     /// # Ok(()) }
     /// ```
     pub async fn stream(self) -> Result<KeyValueStream, Error> {
-        let Self { store, at, read, limits, .. } = self;
+        let Self { store, at, read, namespace, limits, .. } = self;
+        store.check_namespace(namespace.as_ref())?;
         limits.items.map_or(Ok(()), check_limit)?;
 
         let opening = store.backend.clone().stream(store.read_options(at), read);
@@ -422,7 +428,9 @@ impl<S> Query<S> {
 
     /// Reads a page, which is grouped by `delimiter` unless that is empty.
     async fn read_listing(self, delimiter: Bytes) -> Result<Listing, Error> {
-        let Self { store, at, mut read, limits, .. } = self;
+        let Self { store, at, mut read, namespace, limits, .. } = self;
+        store.check_namespace(namespace.as_ref())?;
+
         read.limit = limits.items.unwrap_or(LIMIT_DEFAULT);
         read.bytes_max = limits.bytes.map_or(PAGE_BYTES_MAX, |bytes| bytes.min(PAGE_BYTES_MAX));
 
@@ -432,7 +440,8 @@ impl<S> Query<S> {
 }
 
 impl Query<WholeRange> {
-    pub(super) fn new(store: Store, range: KeyRange) -> Self {
+    pub(super) fn new(store: Store, selection: Selection) -> Self {
+        let Selection { range, namespace } = selection;
         let read = RangeRead {
             range,
             limit: LIMIT_DEFAULT,
@@ -442,7 +451,7 @@ impl Query<WholeRange> {
             skip_locks: false,
             cursor: None,
         };
-        Self { store, at: None, read, limits: ReadLimits::default(), state: PhantomData }
+        Self { store, at: None, read, namespace, limits: ReadLimits::default(), state: PhantomData }
     }
 
     /// Reads the range at `revision`. Call this before any other setting.
@@ -478,7 +487,9 @@ impl Query<WholeRange> {
     /// # Ok(()) }
     /// ```
     pub async fn delete(self) -> Result<DeletedRange, Error> {
-        self.store.delete_range(self.read.range).await
+        self.store
+            .delete_range(Selection { range: self.read.range, namespace: self.namespace })
+            .await
     }
 
     /// Creates a watch of the range.
@@ -500,7 +511,7 @@ impl Query<WholeRange> {
     /// # Ok(()) }
     /// ```
     pub fn watch(self) -> Watch {
-        Watch::new(self.store, self.read.range)
+        Watch::new(self.store, Selection { range: self.read.range, namespace: self.namespace })
     }
 }
 

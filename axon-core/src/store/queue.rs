@@ -247,8 +247,10 @@ impl QueueRequest {
         // retry's put then keeps this request from removing the key, however late it tries.
         if is_shared {
             let is_unchanged = Compare::mod_revision(&key, Relation::Equal, stored.revision);
-            lock_key.removal =
-                LockKeyRemoval { condition: Some(is_unchanged), op: Op(RawOp::LeaveQueue { key }) };
+            lock_key.removal = LockKeyRemoval {
+                condition: Some(is_unchanged),
+                op: Op::of(RawOp::LeaveQueue { key }),
+            };
         } else {
             lock_key.take_ownership();
         }
@@ -291,7 +293,7 @@ impl LockKey {
             // it first, so that the next round creates it anew. The state machine knows a lock call
             // by this form (`machine/lock_rules.rs`).
             let is_detached = [Compare::present(key), self.compare_lease(Relation::NotEqual)];
-            let leave = Op(RawOp::LeaveQueue { key: key.clone() });
+            let leave = Op::of(RawOp::LeaveQueue { key: key.clone() });
             let txn = self.store.txn().when(is_detached).then([leave]);
             let done = txn.or_else([Op::get(key), put.clone()]).commit().await?;
 
@@ -505,7 +507,7 @@ async fn remove_with_retries(store: Store, removal: LockKeyRemoval, lease: Lease
 
 /// Returns the operation that deletes the lock key `key`, which [`Op::delete`] refuses to do.
 fn release(key: &[u8]) -> Op {
-    Op(RawOp::DeleteRangeWithLocks { range: KeyRange::key(key) })
+    Op::of(RawOp::DeleteRangeWithLocks { range: KeyRange::key(key) })
 }
 
 /// The write that removes a lock key.

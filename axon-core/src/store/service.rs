@@ -5,6 +5,7 @@ use super::{Deadline, ReadConsistency, Store};
 use crate::error::{Error, ErrorKind};
 use crate::runtime::{Backoff, HostGone, HostRuntime, TIMEOUT_MAX};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The delay before a cluster that is unavailable is asked again.
 const BACKOFF: Backoff =
@@ -99,6 +100,13 @@ impl Store {
         match &self.host {
             Some(host) => host.probe(&self.backend.pending_probes()).await,
             None => Ok(()),
+        }
+    }
+
+    /// Records that this runtime has made no progress `since` then, which has cost a lease.
+    pub(super) fn record_stall(&self, since: Instant) {
+        if let Some(host) = &self.host {
+            host.record_stall(&self.backend.pending_probes(), since);
         }
     }
 

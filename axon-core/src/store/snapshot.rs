@@ -1,8 +1,9 @@
 //! Snapshots: consistent reads of the current or an earlier revision.
 
-use super::{Fetched, PinnedState, Query, ReadOptions, Store, check_limit};
+use super::{Fetched, PinnedState, Query, ReadOptions, Selection, Store, check_limit};
 use crate::error::Error;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -80,11 +81,11 @@ impl Snapshot {
     ///
     /// # Errors
     /// As [`Store::get`].
-    pub async fn get_many(
+    pub fn get_many(
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
-    ) -> Result<Fetched, Error> {
-        self.store.fetch(Some(self.revision), keys.into_iter().map(key_bytes).collect()).await
+    ) -> BoxFuture<'_, Result<Fetched, Error>> {
+        Box::pin(self.store.fetch(Some(self.revision), keys.into_iter().map(key_bytes).collect()))
     }
 
     /// Creates a query that reads the keys of the snapshot that start with `prefix`.
@@ -93,7 +94,7 @@ impl Snapshot {
     }
 
     /// Creates a query that reads the keys of the snapshot in `range`.
-    pub fn range(&self, range: impl Into<KeyRange>) -> Query {
+    pub fn range(&self, range: impl Into<Selection>) -> Query {
         self.store.range(range).at(self.revision)
     }
 

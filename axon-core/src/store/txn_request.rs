@@ -7,6 +7,7 @@ use super::{Compare, Op, Store, Write, WriteResult, unexpected};
 use crate::error::Error;
 use crate::txn::Txn;
 use crate::types::{KeyValue, Revision};
+use bytes::Bytes;
 use std::marker::PhantomData;
 
 /// What a transaction with conditions did.
@@ -124,31 +125,33 @@ constructors! {
 pub struct TxnRequest<R = TxnResult> {
     store: Store,
     txn: Txn,
+    /// Those of its ranges: see [`Selection`](super::Selection).
+    namespaces: Vec<Bytes>,
     result: PhantomData<R>,
 }
 
 impl TxnRequest {
     /// Adds operations that are applied when a condition does not hold.
     pub fn or_else(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
-        self.txn.or_else.extend(ops.into_iter().map(|op| op.0));
+        self.txn.or_else.extend(Op::branch(ops, &mut self.namespaces));
         self
     }
 }
 
 impl<R: From<TxnResult>> TxnRequest<R> {
     pub(super) fn new(store: Store, txn: Txn) -> Self {
-        Self { store, txn, result: PhantomData }
+        Self { store, txn, namespaces: Vec::new(), result: PhantomData }
     }
 
     /// Adds conditions; all must hold.
     pub fn when(mut self, compares: impl IntoIterator<Item = Compare>) -> TxnRequest {
         self.txn.when.extend(compares.into_iter().map(|compare| compare.0));
-        TxnRequest::new(self.store, self.txn)
+        TxnRequest { namespaces: self.namespaces, ..TxnRequest::new(self.store, self.txn) }
     }
 
     /// Adds operations that are applied when all conditions hold.
     pub fn then(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
-        self.txn.then.extend(ops.into_iter().map(|op| op.0));
+        self.txn.then.extend(Op::branch(ops, &mut self.namespaces));
         self
     }
 
@@ -186,7 +189,8 @@ impl<R: From<TxnResult>> TxnRequest<R> {
     /// # Ok(()) }
     /// ```
     pub async fn commit(self) -> Result<R, Error> {
-        let Self { store, txn, .. } = self;
+        let Self { store, txn, namespaces, .. } = self;
+        namespaces.iter().try_for_each(|namespace| store.check_namespace(Some(namespace)))?;
         txn.check()?;
 
         match store.runtime().run(store.write(Write::Txn(txn))).await? {

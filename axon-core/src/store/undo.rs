@@ -11,7 +11,7 @@
 mod untouched;
 
 use super::optimistic::Committed;
-use super::{Expiry, Store, Transacted, Transaction};
+use super::{Expiry, Selection, Store, Transacted, Transaction};
 use crate::error::{Error, Rejection};
 use crate::txn::OPERATIONS_MAX;
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
@@ -37,6 +37,8 @@ pub struct Undo {
     pub(crate) start: Start,
     pub(crate) until: Option<Revision>,
     pub(crate) range: KeyRange,
+    /// See [`Selection`].
+    pub(crate) namespace: Option<Bytes>,
     pub(crate) user: Option<Arc<str>>,
     pub(crate) is_partial: bool,
 }
@@ -60,7 +62,14 @@ impl Undo {
     }
 
     fn starting(start: Start) -> Self {
-        Self { start, until: None, range: KeyRange::all(), user: None, is_partial: false }
+        Self {
+            start,
+            until: None,
+            range: KeyRange::all(),
+            namespace: None,
+            user: None,
+            is_partial: false,
+        }
     }
 
     /// Ends the selection with `revision`. Pass the [`revision`](UndoPlan::revision) of a plan to
@@ -75,8 +84,9 @@ impl Undo {
     }
 
     /// Selects only the changes of the keys in `range`.
-    pub fn range(self, range: impl Into<KeyRange>) -> Self {
-        Self { range: range.into(), ..self }
+    pub fn range(self, range: impl Into<Selection>) -> Self {
+        let Selection { range, namespace } = range.into();
+        Self { range, namespace, ..self }
     }
 
     /// Selects only the changes that [`user`](Store::as_user) made.
@@ -207,8 +217,11 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn undo(&self, changes: impl Into<Undo>) -> Result<UndoPlan, Error> {
+        let changes: Undo = changes.into();
+        self.check_namespace(changes.namespace.as_ref())?;
+
         let store = self.for_inner_calls();
-        let planning = store.backend.plan_undo(store.read_options(None), changes.into());
+        let planning = store.backend.plan_undo(store.read_options(None), changes);
         let PlannedUndo { revision, restore, skipped } = self.runtime().run(planning).await?;
         Ok(UndoPlan { store, revision, restore, skipped })
     }

@@ -1,9 +1,9 @@
 //! The builder of watches, and the stream of their events.
 
-use super::Store;
+use super::{Selection, Store};
 use crate::error::{ConfigError, Error};
 use crate::runtime::TaskRuntime;
-use crate::types::{KeyRange, Revision};
+use crate::types::Revision;
 use crate::watch::{Interest, ProgressPrompt, ProgressRequester, WatchBudget, WatchEvent};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -21,6 +21,8 @@ pub const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
 #[must_use = "a watch does nothing until it is started"]
 pub struct Watch {
     store: Store,
+    /// That of the range: see [`Selection`].
+    namespace: Option<Bytes>,
     interest: Interest,
     from: Option<Revision>,
     initial_state: bool,
@@ -143,10 +145,18 @@ impl Stream for Watcher {
 }
 
 impl Watch {
-    pub(super) fn new(store: Store, range: KeyRange) -> Self {
+    pub(super) fn new(store: Store, selection: Selection) -> Self {
+        let Selection { range, namespace } = selection;
         let progress_interval = PROGRESS_INTERVAL_DEFAULT;
         let interest = Interest { range, with_previous: false, progress_interval, budget: None };
-        Self { store, interest, from: None, initial_state: false, interrupted_state: None }
+        Self {
+            store,
+            namespace,
+            interest,
+            from: None,
+            initial_state: false,
+            interrupted_state: None,
+        }
     }
 
     /// Starts with the changes of `revision`. By default a watch starts with the next change.
@@ -306,7 +316,8 @@ impl Watch {
     /// # Ok(()) }
     /// ```
     pub async fn start(self) -> Result<Watcher, Error> {
-        let Self { store, interest, from, initial_state, interrupted_state } = self;
+        let Self { store, namespace, interest, from, initial_state, interrupted_state } = self;
+        store.check_namespace(namespace.as_ref())?;
 
         // The watch of a single key checks it, as a get does.
         if let Some(key) = interest.range.as_key() {

@@ -150,6 +150,12 @@ impl TestCluster {
         let is_default = count == 1 || count == REPLICAS_DEFAULT;
         let voters = (!is_default).then_some(count.min(VOTERS_MAX));
         let mut config = Config { voters, ..Config::default() };
+        #[cfg(feature = "tcp")]
+        {
+            // Only a cluster with a secret can have users.
+            config.secret =
+                Some(crate::config::Secret::new(format!("{:032x}", runtime::random_u128()))?);
+        }
         settings(&mut config);
         let voters = config.voters.unwrap_or(REPLICAS_DEFAULT).min(count);
 

@@ -131,6 +131,7 @@ impl<'a> Envelope<'a> {
             lease: self.lease.map(|lease| lease.parse()).transpose()?,
             expires_at: self.expires_at.map(time),
             is_data: false,
+            is_outer_lock_key: false,
         };
         key_value.is_data = key_value.is_lock_key() && self.queue_bytes.is_none();
         Ok(key_value)

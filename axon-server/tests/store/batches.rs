@@ -135,7 +135,9 @@ async fn a_transaction_reads_a_range(store: Store) {
     let late = store.txn().then([Op::put("q/4", "v"), Op::range(queue(), 1)]).commit().await;
     assert_eq!(late, Err(Rejection::RangeAfterWrite.into()));
     assert!(store.get("q/4").await.unwrap().is_none());
-    assert!(store.txn().then([Op::range(queue(), 0)]).commit().await.is_err());
+
+    let unlimited = store.txn().then([Op::range(queue(), 0)]).commit().await;
+    assert!(matches!(unlimited, Err(Error::InvalidRequest { .. })), "{unlimited:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

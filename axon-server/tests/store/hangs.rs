@@ -16,6 +16,7 @@ on_both_backends! {
     a_lease_without_a_runtime_or_that_ignores_stalls_is_renewed,
     a_lease_and_a_registration_end_with_their_runtime,
     a_paused_clock_is_no_stall,
+    a_long_queue_of_tasks_is_no_stall,
 }
 
 /// The runtime of a service, with one worker.
@@ -159,4 +160,18 @@ async fn a_replica_reports_a_service_that_hangs_and_keeps_serving() {
 
     drop(hang);
     until("the finding ends", async || finding().is_none().then_some(())).await;
+}
+
+async fn a_long_queue_of_tasks_is_no_stall(store: Store) {
+    let service = Service::start();
+    let own = store.clone();
+    let lease = service.run(async move { own.lease(TTL).await.unwrap() }).await;
+
+    // Tasks from outside the runtime share one queue with the probes.
+    for _ in 0..10 * TTL.as_millis() {
+        let work = async { std::thread::sleep(Duration::from_millis(1)) };
+        service.0.as_ref().unwrap().spawn(work);
+    }
+    outlast_a_lease(&store).await;
+    assert!(!lease.is_lost());
 }

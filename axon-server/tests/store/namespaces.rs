@@ -1,6 +1,6 @@
 //! `Store::namespace`.
 
-use axon_core::{Compare, Error, KeyRange, Op, OpResult, Store, Transaction, WatchEvent};
+use axon_core::{Compare, Error, KeyRange, Op, OpResult, Store, Transaction, Undo, WatchEvent};
 use futures_util::{StreamExt, TryStreamExt};
 use std::time::Duration;
 
@@ -9,6 +9,8 @@ on_both_backends! {
     pages_folders_and_watches_have_the_short_keys,
     namespaces_have_their_own_locks_and_idempotency_keys,
     a_transaction_refuses_a_handle_of_another_namespace,
+    every_call_refuses_a_query_of_another_namespace,
+    the_key_of_a_lock_with_the_name_of_the_namespace_is_no_value,
 }
 
 /// The neighbours of the namespace `t/`, and the key that equals its prefix.
@@ -95,4 +97,54 @@ async fn a_transaction_refuses_a_handle_of_another_namespace(store: Store) {
     assert!(error.to_string().contains("another namespace"), "{error}");
     store.namespace("t/").transact(write).await.unwrap();
     assert_eq!(all_keys(&store).await, ["t/k"]);
+}
+
+async fn every_call_refuses_a_query_of_another_namespace(store: Store) {
+    let written = store.put_many([("k", "1"), ("t/k", "1")]).await.unwrap();
+    let inner = store.namespace("t/");
+
+    for (caller, owner) in [(&store, &inner), (&inner, &store)] {
+        let query = || owner.typed::<u32>("").range(..);
+        let nested = Op::txn([], [], [Op::delete_range(query())]);
+        let delete = async |tx: &Transaction| {
+            tx.delete_range(query());
+            Ok(())
+        };
+
+        let results = [
+            caller.delete_range(query()).await.map(drop),
+            caller.delete_range_in_batches(query()).await.map(drop),
+            caller.txn().then([nested]).when([]).commit().await.map(drop),
+            caller.txn().when([]).or_else([Op::range(query(), 1)]).commit().await.map(drop),
+            caller.transact(delete).await,
+            caller.transact(async |tx| tx.range(query(), 1).await.map(drop)).await,
+            caller.range(query()).delete().await.map(drop),
+            caller.range(query()).page().await.map(drop),
+            caller.range(query()).count().await.map(drop),
+            caller.range(query()).stream().await.map(drop),
+            caller.range(query()).watch().start().await.map(drop),
+            caller.snapshot().await.unwrap().range(query()).page().await.map(drop),
+            caller.undo(Undo::revision(written.revision).range(query())).await.map(drop),
+        ];
+        for (call, result) in results.into_iter().enumerate() {
+            let is_refused = result.is_err_and(|error| error.to_string().contains("namespace"));
+            assert!(is_refused, "call {call}");
+        }
+    }
+
+    inner.delete_range(inner.typed::<u32>("").range(..)).await.unwrap();
+    assert_eq!(all_keys(&store).await, ["k"]);
+}
+
+async fn the_key_of_a_lock_with_the_name_of_the_namespace_is_no_value(store: Store) {
+    let inner = store.namespace("jobs/");
+    let numbers = inner.typed::<u32>("");
+    let earlier_view = numbers.live().await.unwrap();
+    let lock = store.lock("jobs").await.unwrap();
+
+    earlier_view.barrier(lock.token()).await.unwrap();
+    assert!(
+        earlier_view.invalid().is_empty() && numbers.live().await.unwrap().invalid().is_empty()
+    );
+    assert!(inner.transact(async |tx| tx.read(numbers.range(..)).await).await.unwrap().is_empty());
 }

@@ -187,6 +187,9 @@ pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
             RawOp::DeleteRange { range } | RawOp::DeleteRangeWithLocks { range } => {
                 check_range(range, limits)?;
             }
+            RawOp::Range { limit: 0, .. } => {
+                return Err(Error::invalid_request("the limit of a range must be at least 1"));
+            }
             RawOp::Range { range, limit } => {
                 check_range(range, limits)?;
                 check_page_limit(usize::try_from(*limit).unwrap_or(usize::MAX))?;

@@ -227,6 +227,7 @@ mod tests {
             lease,
             expires_at: None,
             is_data: false,
+            is_outer_lock_key: false,
         };
         for found in [None, Some(pair(None)), Some(pair(Some(LeaseId(9))))] {
             let got = OpOutcome::Got(found);

@@ -101,6 +101,19 @@ impl Peers {
         rpc::decode(&reply)
     }
 
+    /// Like [`ask`](Self::ask), on a new connection. The usual one may still back off from a member
+    /// that has only just restarted.
+    pub(crate) async fn ask_anew(
+        &self,
+        id: NodeId,
+        address: &str,
+        request: &PeerRequest,
+        timeout: Duration,
+    ) -> Result<PeerReply, TransportError> {
+        let client = self.new_client(address, Some(id));
+        rpc::decode(&client.request(request.encode(), self.deadline_for(id, timeout)).await?)
+    }
+
     /// Like [`deadline`](Self::deadline), for a request to `id`, which may be a learner that is
     /// farther away than any voter.
     pub(crate) fn deadline_for(&self, id: NodeId, base: Duration) -> Duration {

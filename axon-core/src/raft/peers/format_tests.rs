@@ -121,6 +121,7 @@ fn requests() -> Vec<PeerRequest> {
         PeerRequest::Unarchived { first: LogIndex(4), payloads: vec!["e".into()] },
         PeerRequest::Gossip(vec![node_info()]),
         PeerRequest::JoinAtMinimum { join, replaces: true, minimum: 2 },
+        PeerRequest::ServiceVersion,
     ]
 }
 
@@ -185,6 +186,7 @@ fn replies() -> Vec<PeerReply> {
         PeerReply::WantedEntries(Some(LogIndex(4)..LogIndex(6))),
         PeerReply::Gossip(vec![node_info()]),
         PeerReply::MinimumVersion(2),
+        PeerReply::ServiceVersion(Some(2)),
     ]
 }
 

@@ -119,6 +119,8 @@ pub(crate) enum PeerRequest {
         replaces: bool,
         minimum: u32,
     },
+    /// Which version of the service the peer runs now.
+    ServiceVersion,
 }
 
 /// What a node says about itself in gossip.
@@ -258,6 +260,7 @@ pub(crate) enum PeerReply {
     Gossip(Vec<NodeInfo>),
     /// To a joining node: the cluster admits only this version of the service, or a later one.
     MinimumVersion(u32),
+    ServiceVersion(Option<u32>),
 }
 
 /// The result of one proposed command.

@@ -57,7 +57,7 @@ const IDENTITY_NAME: &str = "identity";
 const PEERS_NAME: &str = "peers";
 const CLUSTERS_NAME: &str = "clusters";
 const SUCCESSOR_NAME: &str = "successor";
-const MINIMUM_NAME: &str = "minimum";
+pub(crate) const MINIMUM_NAME: &str = "minimum";
 const RECOVERY_NAME: &str = "recovery";
 /// The files of a replica besides those of its storage engine.
 pub(crate) const REPLICA_FILES: [&str; 10] = [

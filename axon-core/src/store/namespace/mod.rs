@@ -4,6 +4,9 @@
 //! namespace too. `prefix.rs` converts the arguments and the results.
 
 mod prefix;
+mod range;
+
+pub use range::Selection;
 
 use super::write::scoped_key;
 use super::{
@@ -31,8 +34,8 @@ impl Store {
     /// End the prefix with a separator: the namespace `a` includes the keys of `ab`.
     ///
     /// Each namespace has its own idempotency keys. Revisions, leases and compaction are those of
-    /// the whole store, and a quota names the whole prefix. A [transaction](Self::transact) fails if
-    /// it uses a [`Typed`](super::Typed) or a lock of another namespace.
+    /// the whole store, and a quota names the whole prefix. A call fails if it is given a
+    /// [`Typed`](super::Typed), its query or a lock of another namespace.
     ///
     /// It keeps well-meaning code apart. To keep a client out of other keys, give it a role.
     ///
@@ -178,7 +181,7 @@ impl Backend for Namespace {
     ) -> Result<KeyValueStream> {
         let stream = self.inner.clone().stream(options, self.prefix.query(&read, &[]).read).await?;
         let prefix = self.prefix.clone();
-        Ok(stream.edited(move |item| prefix.strip(&mut item.key)))
+        Ok(stream.edited(move |item| prefix.strip_all([item])))
     }
 
     async fn watch(

@@ -152,7 +152,9 @@ impl Prefix {
 
     pub(super) fn strip_all<'a>(&self, items: impl IntoIterator<Item = &'a mut KeyValue>) {
         for item in items {
+            let is_lock_key = item.is_lock_key();
             self.strip(&mut item.key);
+            item.is_outer_lock_key = is_lock_key && item.queue().is_none();
         }
     }
 
@@ -173,10 +175,15 @@ impl Prefix {
     pub(super) fn strip_event(&self, mut event: WatchEvent) -> WatchEvent {
         let WatchEvent::Batch { changes, .. } = &mut event else { return event };
         for change in changes {
-            let (WatchChange::Put { key_value: KeyValue { key, .. }, previous }
-            | WatchChange::Delete { key, previous, .. }) = change;
-            self.strip(key);
-            self.strip_all(previous);
+            match change {
+                WatchChange::Put { key_value, previous } => {
+                    self.strip_all([key_value].into_iter().chain(previous));
+                }
+                WatchChange::Delete { key, previous, .. } => {
+                    self.strip(key);
+                    self.strip_all(previous);
+                }
+            }
         }
         event
     }

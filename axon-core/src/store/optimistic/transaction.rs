@@ -5,7 +5,7 @@ use super::write_buffer::WriteBuffer;
 use crate::error::{Error, Limit, Rejection, check_len};
 use crate::runtime::lock;
 use crate::store::ops::check_is_data;
-use crate::store::{Expiry, LIMIT_MAX, Snapshot, Store, check_limit};
+use crate::store::{Expiry, LIMIT_MAX, Selection, Snapshot, Store, check_limit};
 use crate::txn::{Commit, Read};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
@@ -116,10 +116,18 @@ impl Transaction {
 
     /// Makes all later reads and the commit fail, unless the keys of `store` mean the same here.
     pub(in crate::store) fn check_namespace(&self, store: &Store) {
-        if store.namespace != self.snapshot().store().namespace {
-            let reason = "the transaction uses a handle of another namespace: create the typed \
-                          handle, the lock or the election from the store of the transaction";
-            self.attempt.invalid_call.get_or_init(|| Error::invalid_request(reason));
+        self.require_namespace(Some(&store.namespace));
+    }
+
+    /// Returns the range of `selection`, and checks its namespace likewise.
+    fn own_range(&self, selection: Selection) -> KeyRange {
+        self.require_namespace(selection.namespace.as_ref());
+        selection.range
+    }
+
+    fn require_namespace(&self, namespace: Option<&Bytes>) {
+        if let Err(error) = self.snapshot().store().check_namespace(namespace) {
+            self.attempt.invalid_call.get_or_init(|| error);
         }
     }
 
@@ -179,11 +187,15 @@ impl Transaction {
     /// MiB in memory; [`Error::Config`] for a `limit` of 0.
     pub async fn range(
         &self,
-        range: impl Into<KeyRange>,
+        range: impl Into<Selection>,
         limit: usize,
     ) -> Result<Vec<KeyValue>, Error> {
-        let selection =
-            RangeSelection { range: range.into(), reverse: false, limit, with_lock_keys: true };
+        let selection = RangeSelection {
+            range: self.own_range(range.into()),
+            reverse: false,
+            limit,
+            with_lock_keys: true,
+        };
         self.select(selection).await
     }
 
@@ -239,8 +251,9 @@ impl Transaction {
     /// Removes the keys that `range` has at the commit, except for lock keys and keys that the
     /// transaction stores later. It does not read them, so it causes no conflict. They count
     /// towards the [cost](crate::limits::COST_MAX) of the commit.
-    pub fn delete_range(&self, range: impl Into<KeyRange>) {
-        lock(&self.attempt.writes).delete_range(range.into());
+    pub fn delete_range(&self, range: impl Into<Selection>) {
+        let range = self.own_range(range.into());
+        lock(&self.attempt.writes).delete_range(range);
     }
 
     /// Reports whether a read has failed because the snapshot is compacted.

@@ -119,6 +119,7 @@ impl WriteBuffer {
             lease,
             expires_at,
             is_data,
+            is_outer_lock_key: false,
         }))
     }
 

@@ -18,15 +18,16 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     ///
     /// # Errors
     /// As [`get`](Self::get).
-    pub async fn get_many(
+    pub fn get_many(
         &self,
         keys: impl IntoIterator<Item = impl AsKey<K>>,
-    ) -> Result<Fetched<T, K>, Error> {
+    ) -> BoxFuture<'_, Result<Fetched<T, K>, Error>> {
         let keys = keys.into_iter().map(|key| self.stored_key(key)).collect();
-        let Fetched { items, revision } = self.store.fetch(None, keys).await?;
-
-        let items = items.iter().map(|item| item.as_ref().map(|stored| self.entry_of(stored)));
-        Ok(Fetched { items: items.map(Option::transpose).collect::<Result<_, _>>()?, revision })
+        Box::pin(async move {
+            let Fetched { items, revision } = self.store.fetch(None, keys).await?;
+            let items = items.iter().map(|item| item.as_ref().map(|stored| self.entry_of(stored)));
+            Ok(Fetched { items: items.map(Option::transpose).collect::<Result<_, _>>()?, revision })
+        })
     }
 
     /// Replaces the values of any number of keys, like [`Store::put_many`](crate::Store::put_many).

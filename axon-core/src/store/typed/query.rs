@@ -4,7 +4,7 @@ use super::{Codec, Json, Typed, TypedWatch};
 use crate::error::Error;
 use crate::key::{self, AsKey, Key, KeyBounds, StartsWith};
 use crate::store::{
-    Counted, Cursor, DeletedRange, Live, LiveStatus, Page, Query, ReadOnly, WholeRange,
+    Counted, Cursor, DeletedRange, Live, LiveStatus, Page, Query, ReadOnly, Selection, WholeRange,
 };
 use crate::types::{KeyRange, KeyValue};
 use futures_util::StreamExt;
@@ -233,9 +233,17 @@ impl<T: 'static, K: Key, C: Codec<T>> TypedQuery<T, K, C, WholeRange> {
     }
 }
 
+impl<T, K, C> TypedQuery<T, K, C, WholeRange> {
+    /// Returns its keys, spelled like those of [`Typed::stored_key`].
+    #[must_use]
+    pub fn stored_range(&self) -> KeyRange {
+        self.range.clone()
+    }
+}
+
 /// For [`Store::delete_range`](crate::Store::delete_range) and the like.
-impl<T, K, C> From<TypedQuery<T, K, C, WholeRange>> for KeyRange {
+impl<T, K, C> From<TypedQuery<T, K, C, WholeRange>> for Selection {
     fn from(query: TypedQuery<T, K, C, WholeRange>) -> Self {
-        query.range
+        Self { range: query.range, namespace: Some(query.typed.store.namespace.clone()) }
     }
 }
