@@ -7,7 +7,7 @@
 //! A probe waits behind all tasks that were spawned before it. So it also succeeds once the runtime
 //! has finished any other work: a long queue is no stall.
 
-use super::{lock, now, simulation};
+use super::{lock, now, simulation, spawn};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,32 +44,53 @@ impl HostRuntime {
         let Self(Some(handle)) = self else { return Ok(()) };
 
         let _pending = probes.add(now());
-        let worked_before = work_done(handle);
-        let mut task = handle.spawn(async {});
-        loop {
-            match tokio::time::timeout(PROGRESS_INTERVAL, &mut task).await {
-                Ok(ran) => return ran.map_err(|_| HostGone),
-                Err(_) if work_done(handle) > worked_before => return Ok(()),
-                Err(_) => {}
-            }
-        }
+        until_progress(handle).await
     }
 
     /// Keeps a stall that began at `since` among `probes` until it ends, although nobody waits for
     /// the runtime any more.
     pub(crate) fn record_stall(&self, probes: &PendingProbes, since: Instant) {
-        if let Self(Some(handle)) = self {
-            let pending = probes.add(since);
-            handle.spawn(async move { drop(pending) });
-        }
+        let Self(Some(handle)) = self.clone() else { return };
+
+        let pending = probes.add(since);
+        spawn(async move {
+            let _ = until_progress(&handle).await;
+            drop(pending);
+        });
     }
 }
 
-/// Returns how long the workers of a runtime have been busy. Each adds its time only between two
-/// tasks, so the sum stands still while all of them are blocked.
-fn work_done(runtime: &Handle) -> Duration {
-    let metrics = runtime.metrics();
-    (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum()
+async fn until_progress(runtime: &Handle) -> Result<(), HostGone> {
+    let mut before = Activity::of(runtime);
+    let mut task = runtime.spawn(async {});
+    loop {
+        if let Ok(ran) = tokio::time::timeout(PROGRESS_INTERVAL, &mut task).await {
+            return ran.map_err(|_| HostGone);
+        }
+
+        let after = Activity::of(runtime);
+        if after.busy > before.busy || after.tasks < before.tasks {
+            return Ok(());
+        }
+        before = after;
+    }
+}
+
+/// The figures of a runtime that only its workers can improve, and only between two tasks.
+struct Activity {
+    /// How long the workers have been busy. Each publishes that after about 60 polls.
+    busy: Duration,
+    /// The tasks that have not finished.
+    tasks: usize,
+}
+
+impl Activity {
+    fn of(runtime: &Handle) -> Self {
+        let metrics = runtime.metrics();
+        let workers = 0..metrics.num_workers();
+        let busy = workers.map(|worker| metrics.worker_total_busy_duration(worker)).sum();
+        Self { busy, tasks: metrics.num_alive_tasks() }
+    }
 }
 
 /// The probes that have not run yet. Clones share them.

@@ -163,15 +163,24 @@ async fn a_replica_reports_a_service_that_hangs_and_keeps_serving() {
 }
 
 async fn a_long_queue_of_tasks_is_no_stall(store: Store) {
-    let service = Service::start();
-    let own = store.clone();
-    let lease = service.run(async move { own.lease(TTL).await.unwrap() }).await;
+    let mut holders = Vec::new();
+    for (millis, finishes) in [(1, false), (100, true)] {
+        let service = Service::start();
+        let own = store.clone();
+        let lease = service.run(async move { own.lease(TTL).await.unwrap() }).await;
 
-    // Tasks from outside the runtime share one queue with the probes.
-    for _ in 0..10 * TTL.as_millis() {
-        let work = async { std::thread::sleep(Duration::from_millis(1)) };
-        service.0.as_ref().unwrap().spawn(work);
+        // Tasks from outside the runtime share one queue with the probes.
+        for _ in 0..10 * TTL.as_millis() as u64 / millis {
+            service.0.as_ref().unwrap().spawn(async move {
+                std::thread::sleep(Duration::from_millis(millis));
+                if !finishes {
+                    std::future::pending::<()>().await;
+                }
+            });
+        }
+        holders.push((service, lease));
     }
+
     outlast_a_lease(&store).await;
-    assert!(!lease.is_lost());
+    assert!(holders.iter().all(|(_, lease)| !lease.is_lost()));
 }
