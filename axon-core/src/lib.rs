@@ -151,6 +151,8 @@ mod error;
 )]
 mod input;
 pub mod key;
+#[cfg_attr(not(feature = "serve"), allow(dead_code, reason = "the programs use the rest"))]
+mod names;
 #[allow(clippy::disallowed_methods, reason = "the one place that calls them")]
 #[cfg_attr(not(feature = "replica"), allow(unused, reason = "a client uses a part"))]
 mod runtime;
@@ -198,9 +200,11 @@ pub mod limits {
 /// * The backoff, the fair queues, the rate limit for logs and the TCP connector that core uses
 ///   itself.
 /// * The readers of text files, secrets, PEM, durations and times.
+/// * The names of the commands in messages.
 /// * The request to create a cluster, for a program that runs no replica.
 #[cfg(feature = "serve")]
 pub mod serve {
+    pub use crate::names::{Names, renamed};
     pub use crate::runtime::trace::Trace;
     pub use crate::runtime::{Backoff, KeyedGuard, KeyedMutex, LogRateLimiter};
     pub use crate::store::{

@@ -7,6 +7,7 @@
 use super::{INTRODUCED_WITHIN, Poll, Verdict, mismatch};
 use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
+use crate::names::{Names, renamed};
 use std::collections::BTreeSet;
 
 /// Rejects the creation of a cluster by a replica that expects an existing one.
@@ -36,11 +37,11 @@ pub(super) fn decide(config: &Config, poll: &Poll) -> Verdict {
         Origin::Init(_) => {
             check_no_cluster_expected(config).map_or_else(Verdict::Fail, |()| Verdict::Allow)
         }
-        _ if let Some(expected) = config.expected_cluster_id => Verdict::Blocked(format!(
+        _ if let Some(expected) = config.expected_cluster_id => Verdict::Blocked(renamed(format!(
             "looking for cluster {expected} ({}). If this persists, check the expected cluster id \
              and the mount of the data directory. If all disks are lost, run `axon-server restore`",
             poll.failure
-        )),
+        ))),
         Origin::Members(members) if !poll.has_found_cluster => {
             decide_for_listed(config, members, poll)
         }
@@ -51,10 +52,11 @@ pub(super) fn decide(config: &Config, poll: &Poll) -> Verdict {
 /// Decides whether this node creates the cluster that none of the `members` seems to have.
 fn decide_for_listed(config: &Config, members: &[String], poll: &Poll) -> Verdict {
     if let Some(member) = &poll.introduced_by {
+        let prefix = Names::current().flag_prefix;
         return Verdict::Blocked(format!(
             "a cluster that lists this node's address is running at {member}, which this node does \
-             not list. To join that cluster, start this node with `--join {member}`, or with its \
-             id in `--expected-cluster-id`"
+             not list. To join that cluster, start this node with `--{prefix}join {member}`, or with its \
+             id in `--{prefix}expected-cluster-id`"
         ));
     }
 
@@ -65,13 +67,13 @@ fn decide_for_listed(config: &Config, members: &[String], poll: &Poll) -> Verdic
     // In memory, every start is a first start.
     let starts_anew = config.data_dir.is_none();
     if !starts_anew && !poll.is_requested {
-        return Verdict::Blocked(format!(
+        return Verdict::Blocked(renamed(format!(
             "{}. If this is the first start, run `axon-server create-cluster --members {}` once \
              (`Cluster::create_cluster` in the library). If there was a cluster, check that the \
              data directories are mounted, or run `axon-server restore`",
             obstacle.as_deref().unwrap_or("no listed member has a cluster"),
             members.join(",")
-        ));
+        )));
     }
 
     match obstacle {

@@ -41,6 +41,7 @@ pub(crate) use evidence::{
 
 use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
+use crate::names::renamed;
 use crate::storage::identity::Identity;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::types::{ClusterId, NodeId};
@@ -205,12 +206,12 @@ fn find_newer_history(seen: &Observations) -> Option<(Hold, String)> {
 
     let archived = seen.archived_index;
     let last = seen.voters_last_index.filter(|last| *last < archived)?;
-    let reason = format!(
+    let reason = renamed(format!(
         "the archive reaches entry {archived}, but the voters only {last}: their disks are older. \
          Start a voter whose disk is current, if there is one. Otherwise stop all nodes. To get the \
          archived writes back, move all directories aside and run `axon-server restore`. To give \
          them up, run `axon-server recover --force`"
-    );
+    ));
     Some((Hold::ArchiveAhead, reason))
 }
 
@@ -227,11 +228,11 @@ fn decide_by_majority(own: usize, seen: &Observations) -> Verdict {
     if passes(own + unknown, others.len()) {
         return Verdict::Pending("checking the configured addresses for other clusters".into());
     }
-    Verdict::Blocked(format!(
+    Verdict::Blocked(renamed(format!(
         "the configured members belong to different clusters: another one was found at {}; run \
          `axon doctor` to see how to fix this",
         Vec::from_iter(others).join(", ")
-    ))
+    )))
 }
 
 /// Reports whether `claim` prevails over the cluster of `identity`, which has `member_count`
@@ -347,5 +348,5 @@ pub(crate) fn explain(config: &Config, quarantine: &Quarantine) -> String {
               other replicas can then join with empty directories"
             .into(),
     };
-    format!("{}. {advice}", quarantine.reason)
+    renamed(format!("{}. {advice}", quarantine.reason))
 }

@@ -8,6 +8,8 @@
 //! the store is available.
 
 use crate::config::Config;
+#[cfg(feature = "archive")]
+use crate::names::renamed;
 use crate::storage::StorageEngine;
 use crate::transport::Transport;
 use std::sync::Arc;
@@ -66,13 +68,13 @@ impl Plugins {
         })?;
         let Some(archived) = clusters.first() else { return Ok(()) };
 
-        Err(Obstacle::Lasting(format!(
+        Err(Obstacle::Lasting(renamed(format!(
             "refusing to create a cluster, because the archive already contains cluster \
              {archived}: check that the data directory is mounted. If every node has lost its \
              data, restore the data on one node with `axon-server restore` \
              (`Builder::restore_archive` in the library). To start an empty cluster, use a \
              different archive path"
-        )))
+        ))))
     }
 
     #[cfg(not(feature = "archive"))]

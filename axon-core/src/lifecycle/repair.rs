@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::fencing::Evidence;
 use crate::mvcc::salvage;
+use crate::names::renamed;
 use crate::raft::engine::offline;
 use crate::replica::integrity::repair::plan;
 use crate::runtime;
@@ -70,11 +71,11 @@ pub(super) async fn open(
 
 /// Returns the error of a replica that has no peer to repair itself from.
 fn needs_recovery(quarantine: &Quarantine) -> Error {
-    let cause = format!(
+    let cause = renamed(format!(
         "{}. This may be the only copy of the data, so keep the directory. `axon-server recover` \
          (or `axon_core::recovery`) saves all readable keys and lists the unreadable ones",
         quarantine.reason
-    );
+    ));
     Error::halted(cause)
 }
 

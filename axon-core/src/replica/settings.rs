@@ -5,6 +5,7 @@ use crate::deadlines::{SETTLED_AFTER, VOTERS_ANSWER_DEADLINE};
 use crate::machine::commands::{AdoptVoters, ChangeSettings, CountUsage};
 use crate::machine::metadata::VERSION_2;
 use crate::machine::settings::ConfiguredVoters;
+use crate::names::Names;
 use crate::raft::leader_writer::LeaderWriter;
 use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::{PeerReply, PeerRequest};
@@ -175,7 +176,8 @@ fn log_overridden(own: &Settings, cluster: &Settings) {
         if was_given && given != actual {
             tracing::warn!(
                 "{name} is {actual} in the cluster, so {given} is ignored: change it with \
-                 `axon config set`"
+                 `{} config set`",
+                Names::current().client
             );
         }
     }

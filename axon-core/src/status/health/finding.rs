@@ -1,5 +1,6 @@
 //! Findings and their kinds.
 
+use crate::names::renamed;
 use serde::{Deserialize, Serialize};
 
 /// Something that an operator should know about a cluster. It lasts until its cause is gone.
@@ -82,7 +83,7 @@ impl FindingKind {
             severity: self.severity,
             member: member.map(Into::into),
             text,
-            remedy: self.remedy.replace("NAME", member.unwrap_or("the member")),
+            remedy: renamed(self.remedy).replace("NAME", member.unwrap_or("the member")),
             alert_after_seconds: self.alert_after_seconds,
         }
     }

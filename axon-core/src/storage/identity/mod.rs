@@ -39,6 +39,7 @@ pub(crate) mod quarantine;
 pub(crate) use envelope::FORMAT;
 
 use crate::error::StorageError;
+use crate::names::renamed;
 use crate::runtime::system;
 use crate::storage::StorageEngine;
 use crate::storage::disk;
@@ -477,7 +478,7 @@ pub(crate) fn engine_files(
 pub(crate) fn recovery_unfinished(path: &Path) -> StorageError {
     let reason = "a recovery was interrupted, and the directory contains the files of two replicas: run \
          `axon-server recover` on this directory again to finish";
-    StorageError::mismatch(path, reason)
+    StorageError::mismatch(path, renamed(reason))
 }
 
 /// Syncs a directory, which makes its entries durable.

@@ -27,6 +27,7 @@ use super::pool::{PoolFiles, Spare};
 use super::record::{self, DamageAt, Decoded, DecodedGroup, RecordError, WalRecord};
 use super::segment::{FIRST_GROUP_OFFSET, FileName, Segment};
 use crate::error::StorageError;
+use crate::names::renamed;
 use crate::storage::disk::{Disk, IfMissing};
 use crate::storage::{LogState, PurgePoint, Result};
 use crate::types::LogIndex;
@@ -142,7 +143,7 @@ fn missing_log(directory: &Path) -> StorageError {
                   that its disk is mounted, and that the storage engine is the same as before. If \
                   it is lost, replace this member; if this is the last copy, \
                   `axon-server recover` saves its last checkpoint";
-    StorageError::mismatch(directory, reason)
+    StorageError::mismatch(directory, renamed(reason))
 }
 
 /// The end of the log, as found in the segments so far.
