@@ -8,6 +8,7 @@ use crate::failure::{Failure, FailureCode, Result, malformed};
 use crate::values::{self, quoted};
 use crate::{interrupt, retry_key, terminal};
 use axon_core::client::{Client, Connect};
+use axon_core::serve::Names;
 use axon_core::{ClusterId, Error, ReadConsistency, Store};
 use axon_server::cli::args::reject_typos;
 use axon_server::cli::input::split_list;
@@ -241,7 +242,7 @@ impl GlobalArgs {
     }
 
     /// Connects to `target` at the addresses of `ordered`, and lets its stored context learn the
-    /// current members.
+    /// cluster and its current members.
     async fn reach(&self, target: &TargetCluster, ordered: &ClusterContext) -> Result<Client> {
         let TargetCluster { name, context } = target;
         let client = self.request(ordered)?.client().await?;
@@ -253,7 +254,7 @@ impl GlobalArgs {
 
         // The command does not depend on this, and the file may be read-only.
         if let Some(name) = name {
-            let _ = Contexts::learn(name, context, &client.members());
+            let _ = Contexts::learn(name, context, client.cluster_id(), &client.members());
         }
         Ok(client)
     }
@@ -295,7 +296,7 @@ impl GlobalArgs {
 
     /// Returns `axon` with the flags that reach the same cluster.
     fn command(&self) -> String {
-        let mut words = vec!["axon".to_owned()];
+        let mut words = vec![Names::current().client.to_owned()];
         let mut add = |flag: &str, value: &str| {
             words.push(format!("{flag} {}", quoted(value.as_bytes())));
         };

@@ -2,6 +2,7 @@
 
 use crate::failure::{Failure, FailureCode, Result};
 use crate::terminal::NewFile;
+use axon_core::ClusterId;
 use axon_core::serve::decode_text;
 use axon_server::cli::input::parse_path;
 use rustix::process::geteuid;
@@ -147,11 +148,23 @@ impl Contexts {
     }
 
     /// Stores the `members` that the cluster has reported to a command that has `used` the context
-    /// `name`. Does nothing if flags have replaced its addresses or its CA.
-    pub fn learn(name: &str, used: &ClusterContext, members: &[String]) -> Result {
+    /// `name`, and its id if the context was added before the cluster existed. Does nothing if flags
+    /// have replaced its addresses or its CA.
+    pub fn learn(
+        name: &str,
+        used: &ClusterContext,
+        cluster_id: ClusterId,
+        members: &[String],
+    ) -> Result {
         let apply = |all: &mut Self| {
             let Some(stored) = all.contexts.get_mut(name) else { return false };
-            stored.trusts_the_same(used) && stored.set_members(members.to_vec())
+            if !stored.trusts_the_same(used) {
+                return false;
+            }
+
+            let lacks_id = stored.cluster_id.is_none();
+            stored.cluster_id.get_or_insert_with(|| cluster_id.to_string());
+            stored.set_members(members.to_vec()) || lacks_id
         };
         if !apply(&mut Self::load()?) {
             return Ok(());

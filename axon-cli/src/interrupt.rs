@@ -5,6 +5,7 @@
 
 use crate::failure::{Failure, FailureCode, Result};
 use crate::values::escaped_except;
+use axon_core::serve::renamed;
 use axon_server::cli::signals::StopSignals;
 use console::{StyledObject, style};
 use rustix::termios::{OptionalActions, Termios, tcsetattr};
@@ -74,7 +75,7 @@ pub fn report(failure: &Failure) -> u8 {
 /// Prints a line to standard error, unless `text` is empty.
 fn print_labeled(label: StyledObject<&str>, text: &str) {
     if !text.is_empty() {
-        let text = escaped_except(text.as_bytes(), &['\n']);
+        let text = escaped_except(renamed(text).as_bytes(), &['\n']);
         let _ = writeln!(io::stderr(), "{}: {text}", label.bold().for_stderr());
     }
 }

@@ -4,7 +4,7 @@
 use crate::failure::{Failure, FailureCode, Result};
 use crate::interrupt::{TERMINAL, lock};
 use crate::values::{controls_terminal, escaped, escaped_except};
-use axon_core::serve::{PemFile, SecretFile, decode_text, only_secret};
+use axon_core::serve::{PemFile, SecretFile, decode_text, only_secret, renamed};
 use axon_server::cli::input::parse_path;
 use console::{Alignment, measure_text_width, pad_str, style};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -83,7 +83,8 @@ pub fn json(document: &impl Serialize) -> Result {
 /// order.
 pub fn say(text: impl Display) {
     let _ = flush();
-    let _ = writeln!(io::stderr(), "{}", escaped_except(text.to_string().as_bytes(), &['\n']));
+    let _ =
+        writeln!(io::stderr(), "{}", escaped_except(renamed(text.to_string()).as_bytes(), &['\n']));
 }
 
 /// Rows of text below their headings.

@@ -32,9 +32,10 @@ pub fn pages(command: &str) -> Vec<(String, String)> {
         axon.arg("help").args(command.split(' ').skip(1)).env("COLUMNS", "110").output().unwrap();
     let help = String::from_utf8(output.stdout).unwrap();
 
-    // The groups of commands are between the usage and the first arguments or options.
+    // The groups of commands are between the usage and the first arguments or options. The last one,
+    // of nodes, has the help of other programs.
     let listed = help.lines().skip_while(|line| !line.starts_with("Usage:")).take_while(|line| {
-        !["Arguments", "Options", "Global"].iter().any(|end| line.starts_with(end))
+        !["Arguments", "Options", "Nodes", "Global"].iter().any(|end| line.starts_with(end))
     });
     let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let below = names

@@ -15,5 +15,6 @@ mod migrate_export;
 mod migrate_lag;
 mod migrate_prefix;
 mod migrate_switch;
+mod nodes;
 mod patterns;
 mod shell;

@@ -118,7 +118,7 @@ pub struct Args {
           value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     pub nodes: u8,
 
-    /// Path to axon-server [default: next to this binary, then PATH].
+    /// Program that runs a node [default: axon itself, or axon-server next to this binary or in PATH].
     #[arg(long, global = true, env = "AXON_LAUNCHER_SERVER_BIN", value_name = "PATH")]
     pub server_bin: Option<PathBuf>,
 

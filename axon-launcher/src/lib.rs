@@ -20,6 +20,7 @@
 //! | [`auth`] | decides which requests are served |
 //! | [`launcher`] | puts these together |
 //! | [`http`] | the API and the dashboard |
+//! | [`program`] | the log, the runtime and the exit codes |
 
 #![deny(missing_docs)]
 
@@ -31,11 +32,13 @@ mod error;
 mod http;
 mod launcher;
 mod operations;
+mod program;
 mod source;
 mod supervisor;
 
 pub use args::Args;
 pub use error::StartError;
+pub use program::main;
 // For tests, which end the nodes that a killed launcher leaves behind.
 pub use supervisor::process::Process;
 

@@ -1,9 +1,10 @@
 //! Serves one Axon replica over HTTP and gRPC: the library of the `axon-server` program.
 //!
-//! A service that embeds a replica calls [`start`], which serves it on a listener of its own, as a
-//! node is served. To mount the HTTP API and the dashboard in an axum router instead, it calls
-//! [`router`]. With [`Accounts`], it manages the users and tokens of its clients. These three and the
-//! types in their signatures are a stable API. Everything else is for Axon's own programs.
+//! A service that embeds a replica starts it from [`Settings`], which are those of a node, or from a
+//! builder with [`start`]. Both serve it on a listener of its own. To mount the HTTP API and the
+//! dashboard in an axum router instead, it calls [`router`]. With [`Accounts`], it manages the users
+//! and tokens of its clients. These four and the types in their signatures are a stable API.
+//! Everything else is for Axon's own programs.
 //!
 //! Each module uses only those above it:
 //!
@@ -40,6 +41,7 @@ pub use api::rest::params;
 pub use api::{dashboard, monitor_router};
 pub use api::{routes, routes_at};
 pub use auth::guard::{BearerToken, FORWARDED_FOR, Hosts, bearer, random_digits};
+pub use cli::{NodeError, Program, Settings};
 pub use embed::{Accounts, Permission, Server, Token, User, router, start};
 pub use listener::serve;
 pub use service::{Class, ClientAuth, Options, Route, RouteAccess};

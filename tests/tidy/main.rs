@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
-        "types key error input runtime sizes deadlines txn watch session store admission wire client access migration transport storage settings config status \
+        "names types key error input runtime sizes deadlines txn watch session store admission wire client access migration transport storage settings config status \
          fencing machine mvcc raft replica backup archive lifecycle local cluster testing",
     ),
     (
@@ -22,10 +22,13 @@ const LAYERS: [(&str, &str); 5] = [
         "wire files availability report events health plan metrics incidents history webhook ring subscribers monitor ui",
     ),
     ("axon-server", "wire net auth service api etcd_snapshot listener embed cli"),
-    ("axon-cli", "failure retry_key values interrupt terminal context connection commands help"),
+    (
+        "axon-cli",
+        "failure retry_key values interrupt terminal context connection commands help program",
+    ),
     (
         "axon-launcher",
-        "error data_dir args operations supervisor source actions auth launcher http",
+        "error data_dir args operations supervisor source actions auth launcher http program",
     ),
 ];
 

@@ -5,6 +5,7 @@ use crate::failure::{FailureCode, Result, malformed};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, size, timestamp};
 use axon_core::NodeId;
+use axon_core::serve::Names;
 use axon_core::status::{EventKind, Health, HealthState, Membership, Status};
 use axon_core::wire::kv::time;
 use axon_server::wire::cluster::MemberStatus;
@@ -511,20 +512,21 @@ async fn list(axon: &Axon) -> Result {
 
 async fn invite(axon: &Axon, host: Option<String>) -> Result {
     let cluster = ClusterReport::fetch(axon).await?;
+    let Names { flag_prefix: prefix, variable_prefix, .. } = Names::current();
     let start = start_command(&cluster, host.as_deref().unwrap_or("HOST"));
 
     if let Some(invitation) = request_invitation(axon, &cluster, host.as_deref()).await? {
         if axon.json {
             return terminal::json(&invitation);
         }
-        terminal::say(
-            "start the new node within an hour; add --token-file FILE if it runs on another \
-             machine or the other nodes use a token:",
-        );
+        terminal::say(format_args!(
+            "start the new node within an hour; add --{prefix}token-file FILE if it runs on another \
+             machine or the other nodes use a token:"
+        ));
         let token = escaped(invitation["token"].as_str().unwrap_or_default());
 
         // Other users of a machine can read the arguments of a process, but not its environment.
-        return terminal::line(format_args!("AXON_JOIN_TOKEN={token} {start}"));
+        return terminal::line(format_args!("{variable_prefix}JOIN_TOKEN={token} {start}"));
     }
 
     if cluster.responsive().all(|member| member.address.is_empty()) {
@@ -548,7 +550,7 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
     terminal::say(
         "no running member has a secret, so no invitation was created; start the new node with:",
     );
-    terminal::line(format_args!("{start} --join {peers}"))
+    terminal::line(format_args!("{start} --{prefix}join {peers}"))
 }
 
 /// Asks one member after another for an invitation. Returns `None` if none of them has the secret.
@@ -572,13 +574,16 @@ async fn request_invitation(
 
 /// Returns the command that starts a new member on `host`, without the flag by which it joins.
 fn start_command(cluster: &ClusterReport, host: &str) -> String {
-    let run = format!("axon-server run --name NAME --data-dir EMPTY_DIR --listen {host}:PORT");
+    let Names { run, flag_prefix: prefix, .. } = Names::current();
+    let run = format!(
+        "{run} --{prefix}name NAME --{prefix}data-dir EMPTY_DIR --{prefix}listen {host}:PORT"
+    );
     let Some(archive) = cluster.statuses().find_map(|status| status.archive.as_ref()) else {
         return run;
     };
 
-    let key = if archive.encrypted { "--archive-key-file FILE" } else { "--archive-plaintext" };
-    format!("{run} --archive {} {key}", escaped(&archive.url))
+    let key = if archive.encrypted { "archive-key-file FILE" } else { "archive-plaintext" };
+    format!("{run} --{prefix}archive {} --{prefix}{key}", escaped(&archive.url))
 }
 
 async fn invitations(axon: &Axon) -> Result {

@@ -236,8 +236,15 @@ async fn add(options: &GlobalArgs, name: &str, endpoints: Vec<String>) -> Result
     let endpoints = split_list(&endpoints.join(",")).map(Into::into).collect();
     let mut context =
         options.with_credentials(ClusterContext { endpoints, ..ClusterContext::default() })?;
-    let client = options.request(&context)?.client().await?;
-    discover(&client, &mut context);
+    match options.request(&context)?.client().await {
+        Ok(client) => discover(&client, &mut context),
+        Err(axon_core::Error::NotReady { .. }) => {
+            terminal::say(
+                "the node has no cluster yet; the context will record the first that it reaches",
+            );
+        }
+        Err(error) => return Err(error.into()),
+    }
 
     Contexts::update(|all| {
         if all.contexts.contains_key(name) {

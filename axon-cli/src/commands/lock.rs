@@ -9,6 +9,7 @@ use crate::connection::Axon;
 use crate::failure::{Failure, FailureCode, Result};
 use crate::values::{self, Raw};
 use crate::{interrupt, terminal};
+use axon_core::serve::Names;
 use axon_core::wire::kv;
 use axon_core::{Error, Lease, LockGuard, Revision};
 use axon_server::cli::signals::StopSignals;
@@ -359,6 +360,7 @@ impl WatchdogInput {
     /// Starts a watchdog, in a process group of its own so that signals to `axon`'s group spare it.
     fn spawn(marker: &str) -> io::Result<Self> {
         let mut watchdog = Command::new(std::env::current_exe()?)
+            .args(Names::current().client.split(' ').skip(1))
             .args(["kill-on-expiry", marker])
             .process_group(0)
             .stdin(Stdio::piped())

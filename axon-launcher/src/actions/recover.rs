@@ -19,6 +19,7 @@
 use crate::data_dir::LauncherDir;
 use crate::data_dir::manifest::{Desired, Manifest, NodeName};
 use crate::error::{StartError, at};
+use axon_core::serve::Names;
 use axon_core::{ClusterId, NodeId};
 use axon_dashboard::files::{if_exists, replace_file, sync_directory};
 use serde::{Deserialize, Serialize};
@@ -53,8 +54,9 @@ pub fn check_finished(data: &LauncherDir) -> Result<(), StartError> {
 
     let root = data.root().display();
     let lost = plan.lost;
+    let launcher = Names::current().launcher;
     Err(format!(
-        "a recovery was interrupted in {root}; finish it with: axon-launcher recover --data-dir \
+        "a recovery was interrupted in {root}; finish it with: {launcher} recover --data-dir \
          {root} --yes {lost}"
     )
     .into())
@@ -91,10 +93,11 @@ pub fn run(root: &Path, server: &Path, confirmation: Option<&str>) -> Result<Exi
     let cluster = create_cluster(&data, server, &plan)?;
     update_files(&data, manifest, &plan, cluster)?;
 
+    let launcher = Names::current().launcher;
     print(&format!(
         "Done: {} is the first member of the new cluster {}, with id {}. The directories of the \
          other nodes are in {}.\n\
-         Start axon-launcher as usual: the other nodes join with empty directories.\n",
+         Start {launcher} as usual: the other nodes join with empty directories.\n",
         plan.survivor,
         cluster.id,
         cluster.survivor_id,
@@ -138,9 +141,10 @@ fn show(data: &LauncherDir, server: &Path, directories: &[PathBuf]) -> Result<()
     }
 
     let root = data.root().display();
+    let launcher = Names::current().launcher;
     print(&format!(
         "\nNothing was changed. To create a new cluster from it:\n\n  \
-         axon-launcher recover --data-dir {root} --yes {id}\n"
+         {launcher} recover --data-dir {root} --yes {id}\n"
     ))?;
     Ok(())
 }
@@ -163,7 +167,7 @@ fn create_plan(
     let report = run_server_json(server, &survivors(data, manifest, None)?, &[])?;
     if report["majority"] == true {
         return Err(
-            "a majority of the cluster is intact: start axon-launcher; no data is lost".into()
+            "a majority of the cluster is intact: start the launcher; no data is lost".into()
         );
     }
 
@@ -280,7 +284,8 @@ fn run_server(server: &Path, directories: &[PathBuf], flags: &[&str]) -> Result<
         return Ok(text(&output.stdout));
     }
     let error = text(&output.stderr);
-    Err(error.strip_prefix("axon-server: ").unwrap_or(&error).to_owned())
+    let prefix = format!("{}: ", Names::current().server);
+    Err(error.strip_prefix(&prefix).unwrap_or(&error).to_owned())
 }
 
 fn text_field<'a>(object: &'a Value, name: &str) -> Result<&'a str, String> {

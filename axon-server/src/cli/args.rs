@@ -9,6 +9,7 @@
 pub mod access;
 mod create;
 mod offline;
+pub(super) mod prefixed;
 mod settings;
 mod sources;
 mod standalone;
@@ -18,6 +19,7 @@ mod values;
 
 pub use create::CreateCluster;
 pub use offline::{Recover, RestoreCommand, RestoreSource};
+pub(super) use prefixed::{environment, rename_settings};
 pub use settings::ServerSettings;
 pub use sources::reject_typos;
 pub use syntax::format_size;
@@ -26,9 +28,10 @@ pub use values::LogFormat;
 use super::input::without_values;
 use crate::auth::invitation::{Invitation, VALID_FOR, VALID_FOR_MAX};
 use axon_core::config::Secret;
+use axon_core::serve::Names;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command as Parser};
-use sources::{Environment, Setting};
+use sources::{Environment, Setting, Texts};
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use syntax::{format_duration, parse_duration};
@@ -96,13 +99,14 @@ const INIT_HELP: &str = "\
 Writes the identity of the first replica into an empty directory, prints the
 cluster id and exits. Accepts all settings of `run`, so both can share a file.";
 
+/// `PREFIX` stands for that of the flags of `run`.
 const INVITE_HELP: &str = "\
 Pass the settings of the member that the new node will join through. An invited
 node never gets the cluster secret, so removing the node revokes its key.
 
   axon-server invite --listen 10.0.0.1:9000 --secret-file secret --host 10.0.0.4
-  AXON_JOIN_TOKEN=INVITATION axon-server run --name node4 --data-dir ./data \\
-      --listen 10.0.0.4:9000 --token-file token";
+  AXON_JOIN_TOKEN=INVITATION axon-server run --PREFIXname node4 --PREFIXdata-dir ./data \\
+      --PREFIXlisten 10.0.0.4:9000 --PREFIXtoken-file token";
 
 /// The settings that `init` and `invite` use. They accept all others.
 const INIT_FLAGS: &[&str] = &["name", "data-dir", "config", "cluster-id", "log", "log-format"];
@@ -153,11 +157,7 @@ pub fn parse(
     let matches = matches.map_err(|error| args_error(&without_values(error)))?;
     let (verb, flags) = matches.subcommand().unwrap_or(("", &matches));
     let environment = &access::without_user_token(environment);
-
-    let mut known: Vec<_> =
-        SETTINGS.iter().map(|setting| sources::variable(setting.flag)).collect();
-    known.push(access::TOKEN_VARIABLE.into());
-    sources::reject_typos(&known, environment).map_err(ArgsError::Usage)?;
+    sources::reject_typos(&variables(), environment).map_err(ArgsError::Usage)?;
 
     match verb {
         "restore" => RestoreCommand::parse(flags, environment).map(ServerCommand::Restore),
@@ -171,6 +171,12 @@ pub fn parse(
         "run" => parse_run(flags, environment).map(ServerCommand::Run),
         _ => parse_default(flags, environment).map(ServerCommand::Run),
     }
+}
+
+/// Returns the names of all variables that a node reads.
+fn variables() -> Vec<String> {
+    let of_settings = SETTINGS.iter().map(|setting| sources::variable(setting.flag));
+    of_settings.chain([access::TOKEN_VARIABLE.into()]).collect()
 }
 
 /// Parses a command line without a subcommand. It means `run` if it identifies a replica.
@@ -234,7 +240,7 @@ fn reject_cluster_id(flags: &ArgMatches) -> Result<(), ArgsError> {
 /// Reads the settings of a command that takes all of them.
 fn read_all(flags: &ArgMatches, environment: Environment<'_>) -> Result<ArgValues, ArgsError> {
     let settings: Vec<_> = SETTINGS.iter().collect();
-    sources::read(&settings, flags, environment).map_err(ArgsError::Usage)
+    read(&settings, flags, environment)
 }
 
 /// Reads the settings of a command that takes only `names`.
@@ -245,7 +251,16 @@ fn read_named(
 ) -> Result<ArgValues, ArgsError> {
     let settings: Vec<_> =
         SETTINGS.iter().filter(|setting| names.contains(&setting.flag)).collect();
-    sources::read(&settings, flags, environment).map_err(ArgsError::Usage)
+    read(&settings, flags, environment)
+}
+
+fn read(
+    settings: &[&Setting],
+    flags: &ArgMatches,
+    environment: Environment<'_>,
+) -> Result<ArgValues, ArgsError> {
+    let flags = sources::texts_of(settings, flags, "");
+    sources::read(settings, &flags, environment, &Texts::new()).map_err(ArgsError::Usage)
 }
 
 /// Returns the flags of a command that takes all settings, but lists only `names` in its help.
@@ -303,7 +318,7 @@ fn invite_parser() -> Parser {
         .about("Print a single-use invitation, which a new node takes in AXON_JOIN_TOKEN")
         .args([host, valid_for])
         .args(all_args_showing(INVITE_FLAGS))
-        .after_help(INVITE_HELP)
+        .after_help(INVITE_HELP.replace("PREFIX", Names::current().flag_prefix))
 }
 
 fn args_error(error: &clap::Error) -> ArgsError {

@@ -124,10 +124,12 @@ pub fn start(log: &str, format: LogFormat) -> Result<(), String> {
 
     std::panic::set_hook(Box::new(log_panic));
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Buffered);
-    match format {
-        LogFormat::Text => subscriber.with_ansi(io::stderr().is_terminal()).init(),
-        LogFormat::Json => subscriber.json().init(),
-    }
+
+    // A service that offers Axon's commands may have started a log of its own.
+    let _ = match format {
+        LogFormat::Text => subscriber.with_ansi(io::stderr().is_terminal()).try_init(),
+        LogFormat::Json => subscriber.json().try_init(),
+    };
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use crate::etcd_snapshot::{self, EtcdSnapshot, SnapshotError};
 use crate::wire::migration::check_password_hash;
 use axon_core::archive::{ArchiveError, RestoredUsers};
 use axon_core::recovery::{Damage, MemberEntry, OfflineStatus, Recovered, StoredReplica, Survey};
+use axon_core::serve::Names;
 use axon_core::status::ArchivePoint;
 use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, Error, backup};
@@ -50,7 +51,12 @@ fn describe_restored(restored: &backup::Restored, restore: &RestoreCommand) -> S
     let access = describe_access(restored, restore);
 
     // A cluster with users needs a secret.
-    let secret = if contents.users.is_empty() { "" } else { " --secret-file FILE" };
+    let Names { run, flag_prefix: prefix, .. } = Names::current();
+    let secret = if contents.users.is_empty() {
+        String::new()
+    } else {
+        format!(" --{prefix}secret-file FILE")
+    };
     let name = &restore.name;
     let path = restore.data_dir.display();
 
@@ -61,8 +67,8 @@ fn describe_restored(restored: &backup::Restored, restore: &RestoreCommand) -> S
          revision: {revision}\n\
          keys: {keys}\n\
          {access}\
-         Start it with: axon-server run --name {name} --data-dir {path}{secret}\n\
-         If your nodes have --expected-cluster-id, change that to {cluster_id} on every node.\n"
+         Start it with: {run} --{prefix}name {name} --{prefix}data-dir {path}{secret}\n\
+         If your nodes have --{prefix}expected-cluster-id, change that to {cluster_id} on every node.\n"
     )
 }
 
@@ -200,18 +206,19 @@ fn describe_recovered(recovered: &Recovered, old_members: &[String]) -> String {
         )
     };
 
+    let Names { run, flag_prefix: prefix, .. } = Names::current();
     format!(
         "\nDone. {name} is the only member of the new cluster {cluster_id}. It has the new id \
          {node_id}, revision {revision} and {keys} keys.\n\
          Its old files are in {}.\n\
          If the old cluster is to keep running, give {name} an address that no member has, and no \
-         --members, --join or --archive: at a member's address, it stops the old cluster.\n\
-         To replace the old cluster, start it with its previous command line: axon-server run \
-         --name {name} --data-dir {} ...\n\
-         If it was invited, pass --secret-file in place of the invitation.\n\
-         If it has --expected-cluster-id, change that to {cluster_id} on every node.\n\
-         Then start the other nodes with empty directories to join it. If their --members does not \
-         list {name}, start one of them with --join instead.\n\
+         --{prefix}members, --{prefix}join or --{prefix}archive: at a member's address, it stops the old cluster.\n\
+         To replace the old cluster, start it with its previous command line: {run} \
+         --{prefix}name {name} --{prefix}data-dir {} ...\n\
+         If it was invited, pass --{prefix}secret-file in place of the invitation.\n\
+         If it has --{prefix}expected-cluster-id, change that to {cluster_id} on every node.\n\
+         Then start the other nodes with empty directories to join it. If their --{prefix}members does not \
+         list {name}, start one of them with --{prefix}join instead.\n\
          {warning}",
         kept.display(),
         data_dir.display()
@@ -343,7 +350,8 @@ fn describe_survey(survey: &Survey, args: &Recover) -> String {
     let paths = args.data_dirs.iter().map(|path| format!(" --data-dir {}", path.display()));
     let force = if survey.has_majority() { " --force" } else { "" };
     let next = format!(
-        "\nNothing was changed. To {what}:\n\n  axon-server recover{}{force} --yes {}\n",
+        "\nNothing was changed. To {what}:\n\n  {} recover{}{force} --yes {}\n",
+        Names::current().server,
         paths.collect::<Vec<_>>().concat(),
         survey.cluster_id()
     );

@@ -28,8 +28,12 @@ const WARN_INTERVAL: Duration = Duration::from_hours(1);
 const CERTIFICATES: &str = "the certificates";
 
 /// Reloads the changed files and certificates of a node until the future is dropped. Each of the
-/// `hangups` reloads all files.
-pub async fn follow(settings: ServerSettings, cluster: Cluster, hangups: Signal) -> Infallible {
+/// `hangups`, if the node handles that signal, reloads all files.
+pub async fn follow(
+    settings: ServerSettings,
+    cluster: Cluster,
+    hangups: Option<Signal>,
+) -> Infallible {
     let (sender, renewed) = mpsc::channel(1);
     let credentials = settings.credentials.clone();
 
@@ -120,7 +124,7 @@ async fn watch_files(
     settings: ServerSettings,
     cluster: &Cluster,
     mut renewed: mpsc::Receiver<NodeCredentials>,
-    mut hangups: Signal,
+    mut hangups: Option<Signal>,
 ) -> Infallible {
     let mut reloader = Reloader {
         settings,
@@ -138,7 +142,7 @@ async fn watch_files(
         tokio::select! {
             () = sleep(CHECK_INTERVAL) => {}
             Some(credentials) = renewed.recv() => reloader.renewed = Some(credentials),
-            Some(()) = hangups.recv() => {
+            Some(()) = async { hangups.as_mut()?.recv().await } => {
                 tracing::info!("SIGHUP: reloading the secret, the tokens and the certificates");
                 reloader.settings.files.mark_changed();
             }

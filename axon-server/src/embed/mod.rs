@@ -1,6 +1,7 @@
 //! Serves a replica that a service embeds: on a listener of its own, or in the service's router.
 
 mod accounts;
+pub(crate) mod exposure;
 mod router;
 mod server;
 

@@ -1,5 +1,6 @@
 //! Starts an embedded replica, and serves it as a node is served.
 
+use super::exposure::{Exposure, Protection};
 use crate::listener::serve;
 use crate::net::tls::{Certificates, Tls, TlsVersion};
 use crate::service::Options;
@@ -12,9 +13,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 
-/// An embedded replica with its API. Returned by [`start`].
+/// An embedded replica with its API. Returned by [`start`] and [`Settings::start`](crate::Settings::start).
 ///
 /// The API is served until the replica stops, even if this handle is dropped.
 #[derive(Debug)]
@@ -87,13 +88,35 @@ pub async fn start(
     let replica = builder.start().await?;
     tracing::info!(name = options.name, api = %local_address, %advertised, "serving");
 
-    let (stop, stop_requested) = oneshot::channel();
-    let shutdown = until_stopped(replica.clone(), stop_requested, derived);
-    let serving = tokio::spawn(serve(replica.clone(), listener, options, shutdown));
-    Ok(Server { replica, local_address, stop, serving })
+    let following = follow_secret(derived, replica.clone());
+    Ok(Server::spawn(replica, listener, local_address, options, following))
 }
 
 impl Server {
+    /// Serves `replica` in a task. `upkeep` runs until the server stops, and keeps the secrets and
+    /// certificates in `options` current.
+    pub(crate) fn spawn(
+        replica: Cluster,
+        listener: TcpListener,
+        local_address: SocketAddr,
+        options: Options,
+        upkeep: impl Future<Output = Infallible> + Send + 'static,
+    ) -> Self {
+        let (stop, stop_requested) = oneshot::channel();
+        let served = replica.clone();
+        let shutdown = async move {
+            tokio::select! {
+                // An error means that the handle was dropped, which stops nothing.
+                Ok(()) = stop_requested => {}
+                _ = served.stopped() => {}
+                never = upkeep => match never {},
+            }
+        };
+
+        let serving = tokio::spawn(serve(replica.clone(), listener, options, shutdown));
+        Self { replica, local_address, stop, serving }
+    }
+
     /// Returns the replica.
     #[must_use]
     pub fn replica(&self) -> &Cluster {
@@ -113,10 +136,25 @@ impl Server {
     /// # Errors
     /// As [`Cluster::shutdown`].
     pub async fn shutdown(self) -> Result<(), Error> {
+        self.drain().await.shutdown().await
+    }
+
+    /// Transfers leadership while the requests in flight finish. Returns the replica, which still runs.
+    pub(crate) async fn drain(self) -> Cluster {
         // The server has already ended if the replica has stopped.
         let _ = self.stop.send(());
-        let _ = tokio::join!(self.serving, self.replica.step_down());
-        self.replica.shutdown().await
+
+        let (cut_off, ()) = tokio::join!(self.serving, self.replica.step_down());
+        if let Ok(connections @ 1..) = cut_off {
+            tracing::warn!(connections, "closed connections after the shutdown grace period");
+        }
+        self.replica
+    }
+
+    /// Waits until the server has ended by itself: after its replica, or else with a panic. Cancel
+    /// safe, but nothing else may be called on the handle once this has returned.
+    pub(crate) async fn ended(&mut self) -> Result<(), JoinError> {
+        (&mut self.serving).await.map(drop)
     }
 }
 
@@ -126,25 +164,21 @@ fn check_exposure(
     config: &Config,
     options: &Options,
 ) -> Result<(), ConfigError> {
-    if listen.is_loopback() {
-        return Ok(());
-    }
+    let protection = Protection {
+        needs_credentials: options.token.is_some() || options.requires_certificate(),
+        is_insecure: options.insecure,
+        has_tls: config.secret.is_some() || options.tls.is_some(),
+    };
 
-    if options.token.is_none() && !options.insecure && !options.requires_certificate() {
-        let reason = format!(
-            "anyone who can connect to {listen} could read and change all data: set \
-             `Options::token`, or listen on 127.0.0.1"
-        );
-        return Err(ConfigError::new("token", reason));
-    }
-    if config.secret.is_none() && options.tls.is_none() {
-        let reason = format!(
-            "clients on other machines connect to {listen} with HTTPS: call `Builder::secret`, \
-             from which the certificate is derived"
-        );
-        return Err(ConfigError::new("secret", reason));
-    }
-    Ok(())
+    protection.check(listen).map_err(|exposure| {
+        let (setting, remedy) = match exposure {
+            Exposure::NoCredentials => ("token", "set `Options::token`, or listen on 127.0.0.1"),
+            Exposure::NoTls => {
+                ("secret", "call `Builder::secret`, from which the certificate is derived")
+            }
+        };
+        ConfigError::new(setting, format!("{}: {remedy}", exposure.describe(listen)))
+    })
 }
 
 async fn bind(listen: &HostPort) -> Result<(TcpListener, SocketAddr), TransportError> {
@@ -179,24 +213,11 @@ fn advertised(bound: &HostPort, config: &Config) -> Result<HostPort, ConfigError
     }
 }
 
-/// Completes when the server must stop. Until then, keeps its certificate current.
-async fn until_stopped(
-    replica: Cluster,
-    stop_requested: oneshot::Receiver<()>,
-    derived: Option<DerivedTls>,
-) {
-    let following = async {
-        match derived {
-            Some(derived) => derived.follow(&replica).await,
-            None => std::future::pending().await,
-        }
-    };
-
-    tokio::select! {
-        // An error means that the handle was dropped, which stops nothing.
-        Ok(()) = stop_requested => {}
-        _ = replica.stopped() => {}
-        never = following => match never {},
+/// Keeps the `derived` certificates of `replica` current, if it has such.
+async fn follow_secret(derived: Option<DerivedTls>, replica: Cluster) -> Infallible {
+    match derived {
+        Some(derived) => derived.follow(&replica).await,
+        None => std::future::pending().await,
     }
 }
 

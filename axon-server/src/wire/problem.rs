@@ -6,6 +6,7 @@
 //! * A request that the server itself rejects never reached the log: `not_applied`.
 
 use crate::wire;
+use axon_core::serve::renamed;
 use axon_core::wire::problem::{encode_rejection, subcode};
 use axon_core::{Error, ErrorKind, ErrorOutcome, Rejection};
 use axum::body::Body;
@@ -179,7 +180,7 @@ impl Problem {
             r#type: "about:blank".into(),
             title: code.title().into(),
             status: code.status().as_u16(),
-            error: error.clone(),
+            error: renamed(error).into(),
             code: code.as_str().into(),
             subcode: subcode.clone(),
             retryable: *retryable,

@@ -7,17 +7,20 @@ use crate::auth::credentials::{NodeCredentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
 use crate::cli::input::check_expanded;
 use crate::cli::watched_file::WatchedFile;
+use crate::embed::exposure::{Exposure, Protection};
 use crate::net::tls::{Certificates, ClientCa, Tls, TlsVersion};
 use crate::service::CLIENT_MEMORY_BYTES_MIN;
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
 use axon_core::archive::Archive;
-use axon_core::config::{History, Origin, Promotion, RuntimeChoice, Secret};
+use axon_core::config::{History, Origin, Promotion, Secret};
 use axon_core::{Cluster, Config};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+
+const HOW_TO_GENERATE: &str = "(generated with openssl rand -hex 32, the same for every member)";
 
 /// The settings of the program.
 #[derive(Debug, Clone)]
@@ -172,10 +175,6 @@ fn replica_config(values: &ArgValues, peer_listen: &HostPort) -> Result<Config, 
     config.listen = Some(peer_listen.to_string());
     config.advertise = peer_advertise(values, peer_listen).map(|address| address.to_string());
     config.history = History::Keep { bytes: values.history_bytes, age: values.history_age };
-    // This process only serves the store, so the replica needs no runtime of its own.
-    config.runtime = RuntimeChoice::Callers;
-    // Nor does it look at values, so it suits every version of a service.
-    config.service_version = None;
     if values.read_replica {
         config.promotion = Promotion::Never;
     } else if values.learner {
@@ -424,12 +423,17 @@ impl ServerSettings {
             return Err("--tls-cert and --tls-key must be set together".into());
         }
         self.check_addresses()?;
-        self.check_client_credentials()?;
+        self.check_exposure()?;
 
-        if self.config.secret.is_none() && self.invitation.is_none() {
+        if !self.has_secret() {
             self.check_without_secret()?;
         }
         Ok(())
+    }
+
+    /// Reports whether the node has a secret, or will get credentials with its invitation.
+    fn has_secret(&self) -> bool {
+        self.config.secret.is_some() || self.invitation.is_some()
     }
 
     fn check_ranges(&self) -> Result<(), String> {
@@ -469,27 +473,33 @@ impl ServerSettings {
         Ok(())
     }
 
-    /// Rejects an API that other machines could use without credentials.
-    fn check_client_credentials(&self) -> Result<(), String> {
-        let Self { listen, options, .. } = self;
-        let demands_credentials = options.token.is_some() || self.files.client_ca.is_some();
-        if demands_credentials || options.insecure || listen.is_loopback() {
-            return Ok(());
-        }
+    /// Rejects an API that other machines could use without credentials or without TLS.
+    fn check_exposure(&self) -> Result<(), String> {
+        let Self { listen, options, files, .. } = self;
+        let protection = Protection {
+            needs_credentials: options.token.is_some() || files.client_ca.is_some(),
+            is_insecure: options.insecure,
+            has_tls: self.has_secret() || files.certificate.is_some(),
+        };
 
-        Err(format!(
-            "anyone who can connect to {listen} could read and change all data: use --token-file \
-             FILE (generated with openssl rand -hex 32), listen on 127.0.0.1 (--listen), or allow \
-             it with --insecure"
-        ))
+        protection.check(listen).map_err(|exposure| {
+            let problem = exposure.describe(listen);
+            match exposure {
+                Exposure::NoCredentials => format!(
+                    "{problem}: use --token-file FILE (generated with openssl rand -hex 32), listen \
+                     on 127.0.0.1 (--listen), or allow it with --insecure"
+                ),
+                Exposure::NoTls => format!(
+                    "{problem}: use --secret-file FILE {HOW_TO_GENERATE}, from which the node issues \
+                     its certificate, or --tls-cert and --tls-key"
+                ),
+            }
+        })
     }
 
     /// Rejects what is unsafe or impossible for a node that does not authenticate its peers.
     fn check_without_secret(&self) -> Result<(), String> {
-        const HOW_TO_GENERATE: &str =
-            "(generated with openssl rand -hex 32, the same for every member)";
-
-        let Self { listen, peer_listen, options, .. } = self;
+        let Self { peer_listen, options, .. } = self;
         let has_tls = self.files.certificate.is_some();
         let has_client_ca = self.files.client_ca.is_some();
 
@@ -502,13 +512,6 @@ impl ServerSettings {
             return Err(format!(
                 "anyone who can connect to {peer_listen} could join the cluster: use --secret-file \
                  FILE {HOW_TO_GENERATE}, or listen on 127.0.0.1 (--peer-listen)"
-            ));
-        }
-        if !listen.is_loopback() && !has_tls {
-            return Err(format!(
-                "clients on other machines connect to {listen} with HTTPS: use --secret-file FILE \
-                 {HOW_TO_GENERATE}, from which the node issues its certificate, or --tls-cert and \
-                 --tls-key"
             ));
         }
 

@@ -14,6 +14,9 @@ use toml::{Spanned, Value};
 /// The environment variables.
 pub(super) type Environment<'a> = &'a BTreeMap<OsString, OsString>;
 
+/// The texts of settings, by their flags.
+pub(in crate::cli) type Texts = BTreeMap<&'static str, OsString>;
+
 /// Parses the text of a setting, and stores it in its field.
 type Assign = dyn Fn(&mut ArgValues, &OsStr) -> Result<(), String> + Send + Sync;
 
@@ -28,6 +31,8 @@ pub(super) struct Setting {
     is_common: bool,
     /// Whether its variable may be empty, which then counts as unset.
     may_be_empty: bool,
+    /// The flags that a command line cannot have as well.
+    conflicts: &'static [&'static str],
     arg: Arg,
     assign: Box<Assign>,
 }
@@ -46,6 +51,7 @@ impl Setting {
             default: show(field(&mut ArgValues::default())),
             is_common: false,
             may_be_empty: true,
+            conflicts: &[],
             arg: arg.id(flag).long(flag).help_heading(group).value_parser(value_parser!(OsString)),
             assign: Box::new(move |values, text| {
                 *field(values) = parse(text)?;
@@ -73,7 +79,7 @@ impl Setting {
 
     /// Rejects a command line that also has one of `flags`.
     pub(super) fn conflicts_with(self, flags: &'static [&'static str]) -> Self {
-        Self { arg: self.arg.conflicts_with_all(flags), ..self }
+        Self { conflicts: flags, ..self }
     }
 
     /// Returns the complete help, without the default.
@@ -91,10 +97,31 @@ impl Setting {
         self.arg_with(self.help[0].trim()).hide(!self.is_common)
     }
 
+    /// Returns the flag of a service, which has `prefix`. Its short help has only the common flags.
+    pub(super) fn prefixed_arg(&self, prefix: &str, rename: impl Fn(&str) -> String) -> Arg {
+        let prefixed = |flag: &str| format!("{prefix}{flag}");
+        let heading = self.arg.get_help_heading().map(|group| format!("Axon: {group}"));
+
+        let arg = self.arg.clone().id(prefixed(self.flag)).long(prefixed(self.flag));
+        arg.conflicts_with_all(self.conflicts.iter().map(|flag| prefixed(flag)))
+            .help_heading(heading.unwrap_or_default())
+            .help(rename(&self.with_default(self.help[0].trim())))
+            .long_help(rename(&self.with_default(&self.help())))
+            .hide_short_help(!self.is_common)
+    }
+
     fn arg_with(&self, help: &str) -> Arg {
+        self.arg.clone().conflicts_with_all(self.conflicts).help(self.with_default(help))
+    }
+
+    fn with_default(&self, help: &str) -> String {
         let default = self.default.as_ref().map(|default| format!(" [default: {default}]"));
-        let help = help.trim_end_matches('.').to_owned() + &default.unwrap_or_default();
-        self.arg.clone().help(help)
+        help.trim_end_matches('.').to_owned() + &default.unwrap_or_default()
+    }
+
+    /// Checks that `text` is a value of this setting.
+    pub(super) fn check(&self, text: &OsStr) -> Result<(), String> {
+        (self.assign)(&mut ArgValues::default(), text)
     }
 }
 
@@ -141,19 +168,35 @@ fn stem(name: &str) -> &str {
     suffixes.find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name)
 }
 
-/// Reads `settings`, all of which the parser of `flags` must have.
+/// Returns the texts of `settings` in `matches`, whose flags have `prefix`.
+pub(super) fn texts_of(settings: &[&Setting], matches: &ArgMatches, prefix: &str) -> Texts {
+    let given = settings.iter().filter_map(|Setting { flag, .. }| {
+        // A repeated flag is the same as a comma-separated list.
+        let texts: Vec<_> = matches.get_raw(&format!("{prefix}{flag}"))?.collect();
+        Some((*flag, texts.join(OsStr::new(","))))
+    });
+    given.collect()
+}
+
+/// Reads `settings` from their sources. All of those override `defaults`.
 pub(super) fn read(
     settings: &[&Setting],
-    flags: &ArgMatches,
+    flags: &Texts,
     environment: Environment<'_>,
+    defaults: &Texts,
 ) -> Result<ArgValues, String> {
+    let with_defaults = || {
+        let mut values = ArgValues::default();
+        apply_overrides(&mut values, settings, defaults, &BTreeMap::new()).map(|()| values)
+    };
+
     // The flags and the environment are applied twice: first to learn the name of the file, and
     // then to override its content.
-    let mut values = ArgValues::default();
+    let mut values = with_defaults()?;
     apply_overrides(&mut values, settings, flags, environment)?;
     let Some(path) = &values.settings_file else { return Ok(values) };
 
-    let mut values = read_file(settings, path)?;
+    let mut values = read_file(with_defaults()?, settings, path)?;
     apply_overrides(&mut values, settings, flags, environment)?;
     Ok(values)
 }
@@ -162,7 +205,7 @@ pub(super) fn read(
 fn apply_overrides(
     values: &mut ArgValues,
     settings: &[&Setting],
-    flags: &ArgMatches,
+    flags: &Texts,
     environment: Environment<'_>,
 ) -> Result<(), String> {
     for Setting { flag, assign, may_be_empty, .. } in settings {
@@ -171,30 +214,29 @@ fn apply_overrides(
             Some(text) if !text.is_empty() => {
                 assign(values, text).map_err(|error| format!("{variable}: {error}"))?;
             }
-            Some(_) if !may_be_empty && flags.get_raw(flag).is_none() => {
+            Some(_) if !may_be_empty && !flags.contains_key(flag) => {
                 return Err(format!("{variable} is empty: set a value, or unset it"));
             }
             _ => {}
         }
 
-        // A repeated flag is the same as a comma-separated list.
-        if let Some(texts) = flags.get_raw(flag) {
-            let text = texts.collect::<Vec<_>>().join(OsStr::new(","));
-            assign(values, &text).map_err(|error| format!("--{flag}: {error}"))?;
+        if let Some(text) = flags.get(flag) {
+            assign(values, text).map_err(|error| format!("--{flag}: {error}"))?;
         }
     }
     Ok(())
 }
 
-fn read_file(settings: &[&Setting], path: &Path) -> Result<ArgValues, String> {
+fn read_file(values: ArgValues, settings: &[&Setting], path: &Path) -> Result<ArgValues, String> {
     let invalid = |error: String| format!("invalid settings file {}: {error}", path.display());
     let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
     let text = decode_text(&bytes).map_err(|reason| invalid(format!("the file {reason}")))?;
-    parse_file(settings, &text, path).map_err(invalid)
+    parse_file(values, settings, &text, path).map_err(invalid)
 }
 
-/// Parses `text`, which is the content of the settings file `file`.
+/// Applies `text`, which is the content of the settings file `file`, to `values`.
 pub(super) fn parse_file(
+    mut values: ArgValues,
     settings: &[&Setting],
     text: &str,
     file: &Path,
@@ -206,7 +248,6 @@ pub(super) fn parse_file(
     let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text)
         .map_err(|error| error_at(error.span().map_or(0, |span| span.start), error.message()))?;
 
-    let mut values = ArgValues::default();
     for (name, value) in &table {
         let offset = name.span().start;
         let name = name.get_ref();
@@ -243,7 +284,7 @@ fn assign_key(
 }
 
 /// Returns a TOML value as a flag would have it.
-fn as_text(value: &Value) -> Result<String, String> {
+pub(super) fn as_text(value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Integer(number) => Ok(number.to_string()),

@@ -8,7 +8,7 @@ mod standalone;
 
 use super::*;
 use crate::BearerToken;
-use axon_core::config::{History, Origin, RuntimeChoice, Secret};
+use axon_core::config::{History, Origin, Secret};
 use proptest::prelude::*;
 use std::fs;
 use std::io::Write;
@@ -51,7 +51,6 @@ fn run_is_the_default_command() {
     assert_eq!(config.api_address, "127.0.0.1:9000");
     assert_eq!(config.advertise, None);
     assert_eq!(config.origin, Origin::Resume);
-    assert_eq!(config.runtime, RuntimeChoice::Callers);
 
     let explicit = parse_with(&["run", "--name", "n1", "--data-dir", "/d"], &[]);
     assert!(matches!(explicit, Ok(ServerCommand::Run(_))));
@@ -524,7 +523,7 @@ proptest! {
     #[test]
     fn any_file_is_parsed_or_rejected_with_one_line(parts in prop::collection::vec(fragment(), 0..12)) {
         let settings: Vec<_> = SETTINGS.iter().collect();
-        if let Err(line) = sources::parse_file(&settings, &parts.join(" "), "axon.toml".as_ref()) {
+        if let Err(line) = sources::parse_file(ArgValues::default(), &settings, &parts.join(" "), "axon.toml".as_ref()) {
             prop_assert!(!line.contains('\n'), "more than one line: {line}");
         }
     }
