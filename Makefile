@@ -86,7 +86,7 @@ test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, th
 	scripts/test.sh --doc
 	scripts/test-ignored.sh expensive
 	AXON_TEST_ALONE=1 scripts/test.sh --test integration -- --include-ignored --test-threads 1 $(LATENCY_TESTS)
-	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --test rolling_upgrade --bin faults --bin load
+	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --test rolling_upgrade --test shop --bin faults --bin load
 	if [ -e $(TARGET)/etcd-clients/ready ]; then scripts/test-ignored.sh 'needs etcd'; fi
 	if unshare --mount true 2>/dev/null || unshare --mount -r true; then scripts/test-ignored.sh 'needs mounts'; else $(SKIP); fi
 	if [ $$EUID = 0 ]; then scripts/test-ignored.sh 'needs root'; else $(SKIP); fi
@@ -187,8 +187,9 @@ bench-client: ## Compare the Rust client with an embedded replica, plain HTTP an
 release: tools ## Build optimized binaries in target/release
 	cargo build --release $(PROGRAMS)
 
+# A package has all three programs, so its `axon` does not contain the other two.
 dist: tools ## Build a tarball and a Debian package in target/dist; builds cargo-deb if it is missing
-	cargo build --profile lto $(PROGRAMS)
+	cargo build --profile lto $(PROGRAMS) --no-default-features --features axon-server/dashboard,axon-server/jemalloc
 	deploy/dist.sh $(TARGET)
 
 # Git ignores the pages, so Cargo takes them for uncommitted changes.
@@ -347,4 +348,4 @@ installation: package
 embedded: debug examples ui etcd-clients
 	@scripts/need.sh ip=iproute2 || $(SKIP)
 	go build -C tests/etcd/clients/go -o $(TARGET)/etcd-clients/go/sync ./sync
-	unshare --net --mount $$([ $$EUID = 0 ] || echo --map-root-user) tests/embedded/run.sh $(TARGET)
+	for test in run shop; do unshare --net --mount $$([ $$EUID = 0 ] || echo --map-root-user) tests/embedded/$$test.sh $(TARGET); done

@@ -11,7 +11,7 @@ for source in examples/*.rs examples/*/main.rs; do
     name=$(basename "${source%/main.rs}" .rs)
     case $name in
         # The shared code, and those that need a server or run until a signal.
-        lib | client | dashboard | feature_flags | rolling_upgrade | scaled_service | served) continue ;;
+        lib | client | dashboard | feature_flags | rolling_upgrade | scaled_service | served | shop) continue ;;
     esac
 
     if ! output=$(timeout 120 "$1/debug/examples/$name" "$scratch/$name" 2>&1); then

@@ -56,12 +56,13 @@ check() {
     rm files
 }
 
-# Runs the three programs in BIN, in an empty directory.
+# Runs a cluster with the LAUNCHER in BIN, whose nodes are processes of SERVER, in an empty directory.
+#   usage: check_programs BIN SERVER LAUNCHER...
 check_programs() {
-    grep -q _rjem_malloc_conf "$1/axon-server" || fail "$1/axon-server lacks jemalloc"
+    grep -q _rjem_malloc_conf "$1/$2" || fail "$1/$2 lacks jemalloc"
     cd "$(mktemp -d -p "$scratch")"
 
-    "$1/axon-launcher" --data-dir data --nodes 1 --base-port 29400 --listen 127.0.0.1:29380 >launcher.log 2>&1 &
+    "$1/$3" "${@:4}" --data-dir data --nodes 1 --base-port 29400 --listen 127.0.0.1:29380 >launcher.log 2>&1 &
     check "$1" 127.0.0.1:29400 http://127.0.0.1:29380
     check "$1" 127.0.0.1:29400 http://127.0.0.1:29400/ui
     kill $!
@@ -82,7 +83,15 @@ fi
 grep -q 'feature `dashboard`' build.log || fail "$(tail build.log)"
 
 echo '# From a git URL.'
-build install --locked --root git --git "$url" axon-server axon-launcher axon-cli
+line=$(grep '^cargo install' "$repository/README.md")
+read -ra words <<<"${line/URL/$url}"
+began=$SECONDS
+(unset CARGO_TARGET_DIR && CARGO_INSTALL_ROOT=$scratch/git build "${words[@]:1}")
+echo "The README's line has taken $((SECONDS - began)) s."
+
+twice=$(grep '^ *Compiling' build.log | sort | uniq -d)
+[ -z "$twice" ] || fail "crates were compiled more than once: $twice"
+[ "$(ls git/bin)" = axon ] || fail "the installed programs are: $(ls git/bin)"
 
 echo '# A service with a git dependency.'
 cp -r "$repository/tests/installation/service" .
@@ -107,7 +116,7 @@ echo '# From packaged crates, without Node.js.'
 mkdir crates
 for crate in "$target"/package/axon-*.crate; do tar -xf "$crate" -C crates; done
 patches=()
-for package in axon-core axon-dashboard axon-server; do
+for package in axon-core axon-dashboard axon-server axon-launcher; do
     patches+=(--config "patch.crates-io.$package.path='$(echo "$scratch/crates/$package"-[0-9]*)'")
 done
 for package in axon-server axon-launcher axon-cli; do
@@ -116,8 +125,8 @@ done
 
 echo '# The programs work without the source and the build.'
 rm -rf $name service crates "$git_cache"/*/$name-* "$CARGO_TARGET_DIR"/*/build/axon-dashboard-*
-check_programs "$scratch/git/bin"
-check_programs "$scratch/packaged/bin"
+check_programs "$scratch/git/bin" axon axon launch
+check_programs "$scratch/packaged/bin" axon-server axon-launcher
 git/bin/service 127.0.0.1:29400 &
 check git/bin 127.0.0.1:29400 http://127.0.0.1:29400/ui
 echo 'All installations work.'

@@ -1,0 +1,71 @@
+//! A whole product in one program. `shop serve` runs it with an embedded replica, and `shop meta`
+//! has the commands that create, secure, back up and repair its cluster:
+//!
+//! ```text
+//! shop serve --meta-name one --meta-data-dir ./data --meta-members 127.0.0.1:9001
+//! shop meta create-cluster --members 127.0.0.1:9001
+//! shop meta doctor
+//! ```
+
+use axon_cli::Commands;
+use axon_server::{Program, Settings};
+use clap::Parser;
+use std::process::ExitCode;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+
+struct Shop;
+
+impl Program for Shop {
+    const COMMAND: &str = "shop meta";
+    const RUN: &str = "shop serve";
+    const FLAG_PREFIX: &str = "meta-";
+    const VARIABLE_PREFIX: &str = "SHOP_META_";
+}
+
+#[derive(Parser)]
+enum Command {
+    /// Run the shop
+    Serve {
+        /// The address at which customers reach this process
+        #[arg(long, default_value = "localhost:80")]
+        address: String,
+        #[command(flatten)]
+        meta: Settings<Shop>,
+    },
+    /// Operate the store of the shop's metadata
+    Meta(Commands<Shop>),
+}
+
+async fn serve(address: &str, meta: Settings<Shop>) -> Result<(), Box<dyn std::error::Error>> {
+    let mut terminations = signal(SignalKind::terminate())?;
+    let server = meta.start_with(|builder| builder.service_version(1)).await?;
+    let replica = server.replica();
+
+    let working = async {
+        let store = replica.store().wait_for_cluster(Duration::MAX);
+        let key = format!("tills/{}", replica.config().name);
+        let _registration =
+            store.register(key, address.to_owned(), Duration::from_secs(10)).await?;
+        Err(replica.stopped().await)
+    };
+    tokio::select! {
+        failure = working => failure?,
+        _ = terminations.recv() => {}
+    }
+    Ok(server.shutdown().await?)
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    match Command::parse() {
+        Command::Meta(commands) => commands.run(),
+        Command::Serve { address, meta } => match serve(&address, meta).await {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                eprintln!("shop: {error}");
+                ExitCode::FAILURE
+            }
+        },
+    }
+}
