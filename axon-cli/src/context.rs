@@ -63,9 +63,9 @@ impl ClusterContext {
         has_changed
     }
 
-    /// Reports whether both name the same cluster, and trust the same addresses and CA for it.
+    /// Reports whether both name the same cluster or none yet, and trust the same addresses and CA.
     fn trusts_the_same(&self, other: &Self) -> bool {
-        let is_same_cluster = self.cluster_id.is_some() && self.cluster_id == other.cluster_id;
+        let is_same_cluster = self.cluster_id == other.cluster_id;
         is_same_cluster && self.endpoints == other.endpoints && self.ca == other.ca
     }
 }
