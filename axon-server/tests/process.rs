@@ -206,7 +206,7 @@ fn openraft_and_h2_log_only_if_the_filter_names_them() {
         client.read_to_end(&mut Vec::new()).unwrap();
         server.signal(Signal::TERM);
         assert_eq!(server.exit_code(), Some(0));
-        let log = server.logged("axon_server: stopped");
+        let log = server.logged("program: stopped");
         ["openraft", "h2::"].map(|name| log.iter().any(|line| line.contains(name)))
     };
     assert_eq!(life(&[]), [false, false]);

@@ -473,28 +473,35 @@ impl ServerSettings {
         Ok(())
     }
 
-    /// Rejects an API that other machines could use without credentials or without TLS.
+    /// Rejects an API that other machines could use without credentials or without TLS, and a peer
+    /// address that they could use without a secret.
     fn check_exposure(&self) -> Result<(), String> {
-        let Self { listen, options, files, .. } = self;
+        let Self { listen, peer_listen, options, files, .. } = self;
         let protection = Protection {
             needs_credentials: options.token.is_some() || files.client_ca.is_some(),
             is_insecure: options.insecure,
             has_tls: self.has_secret() || files.certificate.is_some(),
         };
+        let anyone_can_join = !self.has_secret() && !peer_listen.is_loopback();
 
-        protection.check(listen).map_err(|exposure| {
-            let problem = exposure.describe(listen);
-            match exposure {
-                Exposure::NoCredentials => format!(
-                    "{problem}: use --token-file FILE (generated with openssl rand -hex 32), listen \
-                     on 127.0.0.1 (--listen), or allow it with --insecure"
-                ),
-                Exposure::NoTls => format!(
-                    "{problem}: use --secret-file FILE {HOW_TO_GENERATE}, from which the node issues \
-                     its certificate, or --tls-cert and --tls-key"
-                ),
-            }
-        })
+        // The secret that the peers need also gives the API its certificate, so they come before TLS.
+        match protection.check(listen) {
+            Err(exposure @ Exposure::NoCredentials) => Err(format!(
+                "{}: use --token-file FILE (generated with openssl rand -hex 32), listen on \
+                 127.0.0.1 (--listen), or allow it with --insecure",
+                exposure.describe(listen)
+            )),
+            _ if anyone_can_join => Err(format!(
+                "anyone who can connect to {peer_listen} could join the cluster: use --secret-file \
+                 FILE {HOW_TO_GENERATE}, or listen on 127.0.0.1 (--peer-listen)"
+            )),
+            Err(exposure @ Exposure::NoTls) => Err(format!(
+                "{}: use --secret-file FILE {HOW_TO_GENERATE}, from which the node issues its \
+                 certificate, or --tls-cert and --tls-key",
+                exposure.describe(listen)
+            )),
+            Ok(()) => Ok(()),
+        }
     }
 
     /// Rejects what is unsafe or impossible for a node that does not authenticate its peers.
@@ -507,12 +514,6 @@ impl ServerSettings {
             return Err("--tls-client-ca: client certificates require TLS: use --secret-file or \
                         --tls-cert as well"
                 .into());
-        }
-        if !peer_listen.is_loopback() {
-            return Err(format!(
-                "anyone who can connect to {peer_listen} could join the cluster: use --secret-file \
-                 FILE {HOW_TO_GENERATE}, or listen on 127.0.0.1 (--peer-listen)"
-            ));
         }
 
         let credential = if options.token.is_some() {
