@@ -339,6 +339,7 @@ steady:
 downstream:
 	cargo check $(CLIENT)
 	cargo check -p axon-server --no-default-features
+	cargo check -p axon-server --no-default-features --features settings
 	rm -rf $(TARGET)/downstream/data
 	cargo run --manifest-path tests/downstream/Cargo.toml --target-dir $(TARGET)/downstream -- $(TARGET)/downstream/data
 

@@ -24,9 +24,15 @@
 //! `api/table.rs`.
 
 #![deny(missing_docs)]
+// Private code that only the program calls is not marked item by item.
+#![cfg_attr(
+    not(feature = "commands"),
+    allow(dead_code, unused_imports, reason = "only the program calls it")
+)]
 
 mod api;
 pub mod auth;
+#[cfg(feature = "settings")]
 pub mod cli;
 mod embed;
 pub mod etcd_snapshot;
@@ -41,6 +47,7 @@ pub use api::rest::params;
 pub use api::{dashboard, monitor_router};
 pub use api::{routes, routes_at};
 pub use auth::guard::{BearerToken, FORWARDED_FOR, Hosts, bearer, random_digits};
+#[cfg(feature = "settings")]
 pub use cli::{NodeError, Program, Settings};
 pub use embed::{Accounts, Permission, Server, Token, User, router, start};
 pub use listener::serve;

@@ -19,7 +19,7 @@ scripts/copy-source.sh "$target/newer/source"
 (
     cd "$target/newer/source"
     sed -i 's/const CLUSTER_VERSION: u16 =/& 1 +/' axon-core/src/machine/metadata.rs
-    cargo build -p axon-server --no-default-features --target-dir ..
+    cargo build -p axon-server --no-default-features --features commands --target-dir ..
 )
 
 actionlint

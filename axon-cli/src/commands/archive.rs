@@ -12,7 +12,8 @@ use axon_core::status::{self, ArchiveWindow};
 use axon_core::{
     Bytes, ClusterId, Compare, Expiry, KeyRange, KeyValue, Relation, Revision, Snapshot,
 };
-use axon_server::cli::archive::{explain, open, progress_bar};
+use axon_server::cli::archive::open;
+use axon_server::cli::restore::{explain, progress_bar};
 use clap::Args;
 use console::style;
 use futures_util::TryStreamExt;

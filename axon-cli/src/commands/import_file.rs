@@ -7,7 +7,7 @@
 //! The dashboard reads the same files. `tests/cases/imports.json` keeps the two alike.
 
 use axon_core::limits::OPERATIONS_MAX;
-use axon_server::cli::archive::check_format;
+use axon_server::cli::restore::check_format;
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

@@ -1,9 +1,7 @@
 //! The errors that end a node or a command, with their exit codes.
 
-use super::archive;
 use crate::exit_code;
 use axon_core::Error;
-use axon_core::archive::ArchiveError;
 use axon_core::storage::StorageError;
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -75,14 +73,5 @@ impl From<Error> for NodeError {
             _ => error.to_string(),
         };
         Self { code, line }
-    }
-}
-
-impl From<ArchiveError> for NodeError {
-    fn from(error: ArchiveError) -> Self {
-        match error {
-            ArchiveError::Local(error) => error.into(),
-            error => Self::new(archive::explain(&error)),
-        }
     }
 }
