@@ -92,10 +92,16 @@ test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, th
 	if [ $$EUID = 0 ]; then scripts/test-ignored.sh 'needs root'; else $(SKIP); fi
 	if [ -x $(CHROMIUM) ]; then $(NPM) test:e2e -- --grep @smoke; fi
 
-docs: ## Build the searchable manual in target/manual; installs mdBook with micromamba
+# `axon-core` is documented by itself, because `axon-server` enables its feature `serve`. The cfg `manual` hides the rest.
+docs: export RUSTDOCFLAGS := --cfg manual -D warnings
+docs: ui ## Build the searchable manual and the Rust reference in target/manual; installs mdBook with micromamba
 	@scripts/need-conda.sh $(TARGET)/mdbook mdbook 'mdbook>=0.5'
 	node scripts/manual.mjs $(TARGET)/manual-source
 	PATH="$$PATH:$(TARGET)/mdbook/bin" mdbook build $(TARGET)/manual-source --dest-dir $(TARGET)/manual
+	rm -rf $(TARGET)/doc
+	cargo doc --no-deps -p axon-core --features $(STABLE)
+	cargo doc --no-deps --lib -p axon-server -p axon-cli --no-default-features --features axon-server/dashboard
+	cp -r $(TARGET)/doc $(TARGET)/manual/rust
 	@echo 'Open $(TARGET)/manual/index.html'
 
 clean: ## Remove all build output, but keep ./axon-data
@@ -283,7 +289,7 @@ ui-tests:
 # The lints for the stable API apply only without the feature `serve`.
 rust-lints:
 	cargo fmt --all --check
-	cargo clippy --workspace --all-targets --all-features -- -D warnings
+	cargo clippy --workspace --all-targets --all-features -- -D warnings -D deprecated
 	cargo clippy -p axon-server -- -D warnings -A clippy::pedantic
 	cargo clippy -p axon-core --features $(STABLE) -- -D warnings -A clippy::pedantic
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --all-features

@@ -2,10 +2,11 @@
 //
 //   usage: node scripts/manual.mjs DIRECTORY
 //
-// The pages in docs/ are written to be read in the repository, so a book lacks two things:
+// The pages in docs/ are written to be read in the repository, so a book lacks three things:
 //
 // - Its table of contents. That is taken from the headings and the lists of docs/README.md.
 // - The files outside docs/ that the pages link to. Each becomes a page below repository/.
+// - A page that leads to the Rust reference, which `make docs` copies to rust/.
 
 import fs from 'node:fs';
 import { posix as path } from 'node:path';
@@ -17,6 +18,13 @@ const LINK = /(?<=\]\()(?!\w+:)[^)#\s]+/g;
 
 /** An image in docs/, which is copied unchanged instead of becoming a page. */
 const IMAGE = /^docs\/.+\.(png|svg|webp)$/;
+
+const RUST_REFERENCE = `# Rust reference
+
+- [\`axon_core\`](rust/axon_core/index.html): \`Cluster\` and \`Store\`
+- [\`axon_server\`](rust/axon_server/index.html): the API and the dashboard of an embedded replica
+- [\`axon_cli\`](rust/axon_cli/index.html): Axon's commands in your own program
+`;
 
 /** Returns the path in the book of a file or a directory of the repository. */
 function pageOf(file) {
@@ -92,6 +100,9 @@ const listed = files.size;
 for (const file of files) {
 	for (const other of writePage(source, file)) files.add(other);
 }
+
+fs.writeFileSync(path.join(source, 'rust-reference.md'), RUST_REFERENCE);
+lines.push('- [Rust reference](rust-reference.md)');
 
 lines.push('\n# From the repository\n');
 for (const file of [...files].slice(listed).sort()) lines.push(`- [${file}](${pageOf(file)})`);

@@ -79,7 +79,7 @@
 //! | `testing` | a cluster in memory, for the tests of a service | no |
 //!
 //! The feature `serve` exposes internals to `axon-server` and its tools. They may change in any
-//! release, and a service needs none of them.
+//! release, and a service needs none of them. The compiler reports their methods as deprecated.
 //!
 //! # Modules
 //!
@@ -297,10 +297,13 @@ cfg_if! {
 cfg_if! {
     if #[cfg(feature = "serve")] {
         #[cfg(feature = "replica")]
+        #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
         pub mod access;
         #[cfg(feature = "replica")]
+        #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
         pub mod migration;
         #[cfg(feature = "client")]
+        #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
         pub mod wire;
     } else {
         #[cfg(feature = "replica")]

@@ -116,6 +116,7 @@ impl LeaseId {
     /// a lock key if a lock has created it with this lease, or `None` if it is always data.
     #[doc(hidden)]
     #[must_use]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn queue_of(self, key: &[u8]) -> Option<&[u8]> {
         let slash = key.iter().rposition(|byte| *byte == b'/')?;
         let name = &key[..slash];

@@ -1,27 +1,40 @@
 //! Serves one Axon replica over HTTP and gRPC: the library of the `axon-server` program.
 //!
-//! A service that embeds a replica starts it from [`Settings`], which are those of a node, or from a
+//! A service that embeds a replica starts it from `Settings`, which are those of a node, or from a
 //! builder with [`start`]. Both serve it on a listener of its own. To mount the HTTP API and the
 //! dashboard in an axum router instead, it calls [`router`]. With [`Accounts`], it manages the users
 //! and tokens of its clients. These four and the types in their signatures are a stable API.
-//! Everything else is for Axon's own programs.
+//! Everything else is for Axon's own programs, and the compiler reports the unstable calls of
+//! `axon-core` that they use:
 //!
-//! Each module uses only those above it:
+//! ```compile_fail
+//! #![deny(deprecated)]
+//! let _ = axon_core::Store::lenient;
+//! ```
 //!
-//! | module | |
+//! | feature | adds |
 //! |---|---|
-//! | [`wire`] | the JSON types, and errors |
-//! | [`net`] | connections, TLS, deadlines, and the budgets that clients share |
-//! | [`auth`] | who sends a request; passwords, invitations, the audit log |
-//! | `service` | the one path of every request, which applies the rules of its route |
-//! | `api` | the table of [`routes`], and the handlers of Axon's own API, of etcd's and of the dashboard's |
-//! | [`etcd_snapshot`] | reads and writes etcd's snapshot files |
-//! | `listener` | all routes on a listener: [`serve`] |
-//! | `embed` | the API of a replica that a service embeds |
-//! | [`cli`] | the settings and the commands of the program |
-//!
-//! A setting is declared in `cli/args/table.rs`, a metric in `service/metrics.rs`, and a route in
-//! `api/table.rs`.
+//! | `dashboard` | the dashboard and alerts |
+//! | `archive` | continuous backup |
+//! | `settings` | `Settings`, and the archive |
+//! | `commands` | the program and its commands, and the settings |
+
+// Each module uses only those above it:
+//
+// | module | |
+// |---|---|
+// | `wire` | the JSON types, and errors |
+// | `net` | connections, TLS, deadlines, and the budgets that clients share |
+// | `auth` | who sends a request; passwords, invitations, the audit log |
+// | `service` | the one path of every request, which applies the rules of its route |
+// | `api` | the table of routes, and the handlers of Axon's own API, of etcd's and of the dashboard's |
+// | `etcd_snapshot` | reads and writes etcd's snapshot files |
+// | `listener` | all routes on a listener |
+// | `embed` | the API of a replica that a service embeds |
+// | `cli` | the settings and the commands of the program |
+//
+// A setting is declared in `cli/args/table.rs`, a metric in `service/metrics.rs`, and a route in
+// `api/table.rs`.
 
 #![deny(missing_docs)]
 // Private code that only the program calls is not marked item by item.
@@ -31,27 +44,41 @@
 )]
 
 mod api;
-pub mod auth;
-#[cfg(feature = "settings")]
-pub mod cli;
 mod embed;
-pub mod etcd_snapshot;
 mod listener;
-pub mod net;
 mod service;
-pub mod wire;
 
-pub use api::etcd::messages as etcd;
-pub use api::rest::params;
-#[cfg(feature = "dashboard")]
-pub use api::{dashboard, monitor_router};
-pub use api::{routes, routes_at};
-pub use auth::guard::{BearerToken, FORWARDED_FOR, Hosts, bearer, random_digits};
+pub use auth::guard::BearerToken;
 #[cfg(feature = "settings")]
 pub use cli::{NodeError, Program, Settings};
 pub use embed::{Accounts, Permission, Server, Token, User, router, start};
-pub use listener::serve;
-pub use service::{Class, ClientAuth, Options, Route, RouteAccess};
+pub use net::Timeouts;
+pub use net::tls::{Certificates, ClientCa, Tls, TlsVersion};
+pub use service::{ClientAuth, Options};
+
+// The rest is not stable, so the manual omits it.
+#[cfg_attr(manual, doc(hidden))]
+pub mod auth;
+#[cfg(feature = "settings")]
+#[cfg_attr(manual, doc(hidden))]
+pub mod cli;
+#[cfg_attr(manual, doc(hidden))]
+pub mod etcd_snapshot;
+#[cfg_attr(manual, doc(hidden))]
+pub mod net;
+#[cfg_attr(manual, doc(hidden))]
+pub mod wire;
+
+#[cfg(feature = "dashboard")]
+#[cfg_attr(manual, doc(hidden))]
+pub use api::{dashboard, monitor_router};
+#[cfg_attr(manual, doc(hidden))]
+pub use {
+    api::{etcd::messages as etcd, rest::params, routes, routes_at},
+    auth::guard::{FORWARDED_FOR, Hosts, bearer, random_digits},
+    listener::serve,
+    service::{Class, Route, RouteAccess},
+};
 
 /// Exit codes of the `axon-server` program, besides 0.
 pub mod exit_code {

@@ -278,6 +278,30 @@ fn public_calls_document_their_errors_and_cancel_safety() {
 }
 
 #[test]
+fn the_compiler_reports_unstable_calls() {
+    for SourceFile { path, text } in production_code("axon-core") {
+        // The functions that no service can name are hidden only from Axon's own reference.
+        if path.starts_with("mvcc/") {
+            continue;
+        }
+
+        for (at, _) in text.match_indices("pub ") {
+            let is_function =
+                ["pub fn ", "pub async fn "].iter().any(|start| text[at..].starts_with(start));
+            let lines_above = text[..at].trim_end().lines().rev().map(str::trim);
+            let attributes: String =
+                lines_above.take_while(|line| line.starts_with("#[")).collect();
+
+            let is_unstable = attributes.contains("#[cfg(feature = \"serve\")]")
+                || attributes.contains("#[doc(hidden)]");
+            let signature = text[at..].lines().next().unwrap();
+            let is_marked = attributes.contains("deprecated");
+            assert!(!(is_function && is_unstable) || is_marked, "{path}: not marked: {signature}");
+        }
+    }
+}
+
+#[test]
 fn the_two_apis_do_not_know_each_other() {
     for SourceFile { path, text: code } in production_code("axon-server") {
         for (own, other) in [("api/rest/", "etcd::"), ("api/etcd/", "rest::")] {

@@ -37,6 +37,7 @@ impl Cluster {
     /// Returns a channel with the latest argument of [`set_secret`](Self::set_secret).
     #[cfg(feature = "serve")]
     #[must_use]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn new_secrets(&self) -> tokio::sync::watch::Receiver<Option<Secret>> {
         self.inner.new_secret.subscribe()
     }
@@ -53,6 +54,7 @@ impl Cluster {
     /// # Errors
     /// As for a write; [`Error::Conflict`] if `secret` is a certified key itself.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn issue_certificate(
         &self,
         secret: &Secret,
@@ -86,6 +88,7 @@ impl Cluster {
     /// [`Error::Conflict`] if the certificate is not valid; [`Error::UnknownMember`] if its holder
     /// is not a member.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn renew_certificate(
         &self,
         secret: &Secret,

@@ -24,10 +24,15 @@ mod certificates;
 
 cfg_if::cfg_if! {
     if #[cfg(feature = "serve")] {
+        #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
         mod access;
+        #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
         mod hosts;
+        #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
         mod lease_access;
+        #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
         mod migrate;
+        #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
         mod serve;
     }
 }
@@ -89,6 +94,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Storage`] if the format is too old or too new. The directory is never changed.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn check_data_dir(path: &Path) -> Result<(), Error> {
         Ok(DataDir::check_format(path)?)
     }
@@ -98,6 +104,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::Storage`] if the directory is in use or cannot be opened.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn data_dir_has_peers(path: &Path) -> Result<bool, Error> {
         if !DataDir::holds_replica(path) {
             return Ok(false);
@@ -146,6 +153,7 @@ impl Cluster {
 
     /// Removes `key` from the row cache, for a test that changes it in the engine.
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn evict(&self, key: &[u8]) {
         if let Ok(replica) = self.inner.running() {
             let view = replica.context.state.view();
@@ -156,6 +164,7 @@ impl Cluster {
     /// Returns a reference to the checkpoint of the current state. It is dead once a newer
     /// checkpoint has replaced it, and nothing pins its memory and its pages.
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn weak_checkpoint(&self) -> Option<std::sync::Weak<dyn Send + Sync>> {
         let view = self.inner.running().ok()?.context.state.view();
         Some(Arc::downgrade(&view.state_version.checkpoint) as _)
@@ -165,6 +174,7 @@ impl Cluster {
     ///
     /// Cancel safe.
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn kill(&self) {
         self.inner.request_stop(crate::replica::StopMode::Immediate);
         // Only the first request to stop counts, so this merely waits.

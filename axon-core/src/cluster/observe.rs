@@ -80,6 +80,7 @@ impl Cluster {
     /// # Errors
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn joining(&self) -> Result<Vec<NodeId>, Error> {
         let replica = self.inner.running()?;
         let mut ids = replica.context.state.joining();
@@ -93,6 +94,7 @@ impl Cluster {
     /// # Errors
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn seen(&self) -> Result<Vec<SeenNode>, Error> {
         let replica = self.inner.running()?;
         Ok(seen_nodes(&replica.context, &replica.gossip, &replica.changes))
@@ -114,6 +116,7 @@ impl Cluster {
     /// # Errors
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn record_event(&self, kind: crate::status::EventKind, text: &str) -> Result<(), Error> {
         self.inner.running()?.context.events.record(kind, text);
         Ok(())
@@ -184,6 +187,7 @@ impl Cluster {
     /// # Errors
     /// As [`status`](Self::status).
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn ancestor(&self) -> Result<Option<ClusterId>, Error> {
         Ok(self.inner.running()?.context.state.view().metadata().ancestor)
     }
@@ -230,6 +234,7 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn view(&self) -> Result<ClusterView, Error> {
         Ok(health::view(&self.inner.running()?.context))
     }
@@ -237,6 +242,7 @@ impl Cluster {
     /// Returns all kinds of findings that this release makes.
     #[must_use]
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn finding_kinds() -> Vec<FindingKind> {
         cluster_kinds().chain(findings::kinds()).collect()
     }

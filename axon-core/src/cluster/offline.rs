@@ -86,6 +86,7 @@ impl Builder {
     /// The directory is not empty, a change cannot be read, or a cluster cannot have one of the
     /// keys or users. The directory is left unchanged.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn restore_foreign(
         &self,
         store: backup::ForeignStore<impl Iterator<Item = Result<SourceChange, Error>>>,

@@ -49,6 +49,7 @@ impl Cluster {
     /// [`Error::ServiceTooOld`].
     #[cfg(any(feature = "serve", feature = "testing"))]
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn check_client_version(&self, version: u32) -> Result<(), Error> {
         Ok(self.inner.running()?.context.state.service_versions().check(version)?)
     }

@@ -80,6 +80,7 @@ impl Cluster {
     /// # Errors
     /// Also [`Error::Unauthenticated`] and [`Error::Forbidden`].
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn change_settings_as(
         &self,
         authorization: Authorization,

@@ -53,6 +53,7 @@ impl Creation {
 /// As [`Cluster::create_cluster`](crate::Cluster::create_cluster), except that an existing cluster
 /// is a result.
 #[cfg(all(feature = "serve", feature = "tcp"))]
+#[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
 pub async fn create_cluster(
     members: &[String],
     secret: Option<&crate::config::Secret>,

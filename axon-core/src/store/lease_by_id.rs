@@ -87,6 +87,7 @@ impl Leases {
     /// # Errors
     /// As [`grant`](Self::grant).
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn grant_for_lock(
         &self,
         id: Option<LeaseId>,

@@ -118,6 +118,7 @@ impl Store {
     /// # Errors
     /// As [`lease`](Self::lease).
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn lock_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let store = self.for_caller();
         let leases = store.leases();
@@ -249,6 +250,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn foreign_lease(&self, id: LeaseId) -> Result<Lease, Error> {
         let requested_at = self.runtime().poll(runtime::now);
         let status = self.leases().get(id).await?;

@@ -114,6 +114,7 @@ impl Store {
     /// # Errors
     /// As [`lock_queue`](Self::lock_queue).
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub async fn lock_queue_part(
         &self,
         name: impl AsRef<[u8]>,

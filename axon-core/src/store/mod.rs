@@ -324,6 +324,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn for_address(&self, address: IpAddr) -> Self {
         Self { address: Some(address), ..self.clone() }
     }
@@ -331,12 +332,14 @@ impl Store {
     /// Returns a handle on a replica whose writes follow etcd's rules: a delete releases a lock,
     /// etcd's lock recipe takes one, and [`Expiry::Keep`] stores an absent key as permanent.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn lenient(&self) -> Self {
         Self { is_lenient: true, ..self.clone() }
     }
 
     /// Returns a handle whose reads at `revision` leave out the keys that are due at `expired_upto`.
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn hiding(&self, revision: Revision, expired_upto: u64) -> Self {
         Self { hidden: Some(HiddenKeys { revision, expired_upto }), ..self.clone() }
     }
@@ -413,6 +416,7 @@ impl Store {
     /// # Errors
     /// [`Error::EmptyKey`], [`Rejection::TooLarge`](crate::Rejection::TooLarge).
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn check_key(&self, key: &[u8]) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Error::EmptyKey);

@@ -54,6 +54,7 @@ impl Store {
     /// rejected once the minimum is higher. The caller must check its reads.
     #[cfg(any(feature = "serve", feature = "testing"))]
     #[doc(hidden)]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn for_service_version(&self, version: u32) -> Self {
         Self { service_version: Some(version), ..self.clone() }
     }

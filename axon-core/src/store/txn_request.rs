@@ -203,6 +203,7 @@ impl<R: From<TxnResult>> TxnRequest<R> {
 impl Store {
     /// Creates a transaction from its data.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn raw_txn(&self, txn: Txn) -> TxnRequest {
         TxnRequest::new(self.clone(), txn)
     }

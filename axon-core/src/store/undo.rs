@@ -231,6 +231,7 @@ impl UndoPlan {
     /// Keeps the first transactions of the plan, until they restore `keys` keys. Returns the number
     /// of keys that it has removed, which another undo of the same changes restores.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn truncate(&mut self, keys: usize) -> usize {
         let planned = self.restore.len();
         for batch in batches(std::mem::take(&mut self.restore)) {

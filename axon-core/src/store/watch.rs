@@ -90,6 +90,7 @@ impl Watcher {
 }
 
 #[cfg(feature = "serve")]
+#[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
 impl Watcher {
     /// Returns the revision after which a watch of the next changes has started. The caller must
     /// then report that position itself. `None` for other watches, and after the first event.
@@ -234,6 +235,7 @@ impl Watch {
     /// Continues an initial state that was interrupted: starts with the key-values at `revision`
     /// that follow the key `after`. Takes precedence over the other starts. Only a replica can.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn with_rest_of_state(mut self, revision: Revision, after: Bytes) -> Self {
         self.interrupted_state = Some((revision, after));
         self
@@ -291,6 +293,7 @@ impl Watch {
     /// A watcher that is not polled keeps what it has read last. With a budget, a service that has
     /// watchers for many clients can bound the sum of that.
     #[cfg(feature = "serve")]
+    #[cfg_attr(not(any(clippy, doc)), deprecated = "unstable: only for Axon's programs")]
     pub fn budget(mut self, budget: Arc<dyn WatchBudget>) -> Self {
         self.interest.budget = Some(budget);
         self

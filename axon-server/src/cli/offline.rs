@@ -1,8 +1,8 @@
 //! Runs `restore` and `recover` of core and prints the results.
 
 use crate::api::etcd::auth::ROOT;
-use crate::cli::restore::{decrypted, progress_bar};
 use crate::cli::args::{Recover, RestoreCommand, RestoreSource};
+use crate::cli::restore::{decrypted, progress_bar};
 use crate::etcd_snapshot::{self, EtcdSnapshot, SnapshotError};
 use crate::wire::migration::check_password_hash;
 use axon_core::archive::{ArchiveError, RestoredUsers};
