@@ -34,6 +34,9 @@ PROGRAMS  := -p axon-server -p axon-launcher -p axon-cli
 CLIENT    := -p axon-core --no-default-features --features client
 # Debug builds leave out jemalloc, which takes a minute to compile. The crates enable each other's remaining features.
 DEBUG     := --no-default-features
+# Cargo enables the features of all these packages, so `release` and `release-harness` share one build. Those of the harness only
+# add code that the programs don't call.
+OPTIMIZED := --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults
 STABLE    := archive,client,discovery,tcp,testing
 SIM       := cargo test --profile sim -p axon-core --test sim -- --nocapture --test-threads 1
 SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
@@ -138,7 +141,7 @@ faults: release-harness ## Run the fault tests on real processes (ARGS="processe
 	$(TARGET)/release/faults $(ARGS)
 
 upgrade-test: tools ## Upgrade a cluster, a service and a launcher from an older revision; needs root and Python (FROM=0.1.0)
-	cargo build $(DEBUG) --workspace --bin axon-server --bin axon-launcher --bin faults --example scaled_service --features axon-tests/faults
+	cargo build $(DEBUG) --workspace --bin axon-server --bin axon-launcher --bin faults --bin scaled-service --features axon-tests/faults
 	old=$$(scripts/build-revision.sh $(TARGET) $(FROM)); $(TARGET)/debug/faults --from "$$old" $(ARGS) --part $@
 
 fuzz: debug ## Test a running server against its /openapi.json; needs Python (AXON_TEST_SEED=2 FUZZ_EXAMPLES=100)
@@ -191,7 +194,7 @@ bench-client: ## Compare the Rust client with an embedded replica, plain HTTP an
 ## Releases
 
 release: tools ## Build optimized binaries in target/release
-	cargo build --release $(PROGRAMS)
+	cargo build $(OPTIMIZED) --bin axon --bin axon-launcher --bin axon-server
 
 # A package has all three programs, so its `axon` does not contain the other two.
 dist: tools ## Build a tarball and a Debian package in target/dist; builds cargo-deb if it is missing
@@ -257,11 +260,9 @@ test-programs: tools
 examples:
 	cargo build $(DEBUG) --workspace --examples
 
-# The optimized programs, with `faults` and `load`. These two enable the `testing` feature of axon-core, so Cargo cannot share
-# this build with `release`. The deep tests that need optimized programs use this target, so that they share one build.
+# The optimized programs, with `faults` and `load`. The deep tests that need optimized programs use this target.
 release-harness: tools
-	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults \
-		-p axon-examples --bins --example scaled_service
+	cargo build $(OPTIMIZED) --bins
 
 ui: ui-svelte/build/index.html
 

@@ -133,11 +133,9 @@ pub struct Release {
 }
 
 impl Release {
-    pub const PROGRAM: &str = "examples/scaled_service";
-
     /// Returns the release with this build of Axon.
     pub fn current() -> Check<Self> {
-        Ok(Self { program: binary(None, Self::PROGRAM)?, cluster_version: None })
+        Ok(Self { program: binary(None, "scaled-service")?, cluster_version: None })
     }
 }
 

@@ -16,7 +16,8 @@ const STANDBYS: usize = 2;
 const LATER_DEPLOYS: usize = 4;
 
 pub async fn run(run: &TestRun) -> Check<String> {
-    let old = Release { program: old_program(run, Release::PROGRAM)?, cluster_version: None };
+    let program = old_program(run, "examples/scaled_service")?;
+    let old = Release { program, cluster_version: None };
     let new = Release::current()?;
     let next = Release { cluster_version: Some(CLUSTER_VERSION), ..new.clone() };
 
