@@ -10,6 +10,7 @@
 use axon_cli::Commands;
 use axon_server::{Program, Settings};
 use clap::Parser;
+use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,9 +28,9 @@ impl Program for Shop {
 enum Command {
     /// Run the shop
     Serve {
-        /// The address at which customers reach this process
-        #[arg(long, default_value = "localhost:80")]
-        address: String,
+        /// Open a till, which customers reach at this address
+        #[arg(long)]
+        till: Option<String>,
         #[command(flatten)]
         meta: Settings<Shop>,
     },
@@ -37,7 +38,8 @@ enum Command {
     Meta(Commands<Shop>),
 }
 
-async fn serve(address: &str, meta: Settings<Shop>) -> Result<(), Box<dyn std::error::Error>> {
+async fn serve(till: Option<String>, meta: Settings<Shop>) -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_env_filter("axon=info").with_writer(std::io::stderr).init();
     let mut terminations = signal(SignalKind::terminate())?;
     let server = meta.start_with(|builder| builder.service_version(1)).await?;
     let replica = server.replica();
@@ -45,8 +47,10 @@ async fn serve(address: &str, meta: Settings<Shop>) -> Result<(), Box<dyn std::e
     let working = async {
         let store = replica.store().wait_for_cluster(Duration::MAX);
         let key = format!("tills/{}", replica.config().name);
-        let _registration =
-            store.register(key, address.to_owned(), Duration::from_secs(10)).await?;
+        let _registration = match till {
+            Some(address) => Some(store.register(key, address, Duration::from_secs(10)).await?),
+            None => None,
+        };
         Err(replica.stopped().await)
     };
     tokio::select! {
@@ -60,7 +64,7 @@ async fn serve(address: &str, meta: Settings<Shop>) -> Result<(), Box<dyn std::e
 async fn main() -> ExitCode {
     match Command::parse() {
         Command::Meta(commands) => commands.run(),
-        Command::Serve { address, meta } => match serve(&address, meta).await {
+        Command::Serve { till, meta } => match serve(till, meta).await {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 eprintln!("shop: {error}");

@@ -88,7 +88,7 @@ fn the_product_is_created_reloads_its_token_and_is_restored() {
     let serve = format!(
         "SHOP_META_SECRET_FILE=secret SHOP_META_NAME=overridden exec shop serve --meta-name one \
          --meta-data-dir data --meta-listen {api} --meta-peer-listen {peer} --meta-members {peer} \
-         --meta-token-file token"
+         --meta-token-file token --till localhost:80"
     );
     let _shop = Process::spawn("shop", &mut shell(root, &serve), &root.join("log")).unwrap();
 
@@ -111,7 +111,8 @@ fn the_product_is_created_reloads_its_token_and_is_restored() {
     expect(root, &format!("{meta} doctor || true"), true, "`shop meta member invite`");
     expect(root, &format!("{meta} member invite"), true, "shop serve --meta-name NAME");
 
-    write_private(&root.join("token"), TOKENS[1]).unwrap();
+    write_private(&root.join("token.new"), TOKENS[1]).unwrap();
+    std::fs::rename(root.join("token.new"), root.join("token")).unwrap();
     eventually(&format!("{meta} get tills/one"), "localhost:80");
 
     expect(root, &format!("{meta} backup save backup"), true, "");

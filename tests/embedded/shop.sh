@@ -43,7 +43,7 @@ expect 'no cluster yet' shop meta context add orders https://orders-1:9000 --ca 
 expect '' shop meta context use orders
 expect '' shop meta create-cluster --members "$members"
 eventually '3 of 3 voters up' shop meta status
-if curl -sf --cacert ca.pem https://orders-1:9000/v1/kv/tills/orders-1; then exit 1; fi
+if curl -sf --cacert ca.pem https://orders-1:9000/v1/status; then exit 1; fi
 
 echo '# The remedies of the findings. A migration needs an empty cluster, so it comes first.'
 etcd --data-dir etcd 2>etcd.log &
