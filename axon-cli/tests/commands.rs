@@ -120,7 +120,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon get k -e https://127.0.0.1:9000", 6, "TLS handshake failed"),
     ("axon get k --ca v", 2, "no PEM certificate"),
     (
-        r#"sed -i 's/"endpoints"/"cluster_id":"00000000000000000000000000000007",&/' contexts.json; axon put k v"#,
+        r#"sed -i 's/"cluster_id": *"[^"]*"/"cluster_id":"00000000000000000000000000000007"/' contexts.json; axon put k v"#,
         6,
         "another cluster",
     ),
