@@ -14,7 +14,7 @@ use crate::machine::clock::Stamp;
 use crate::mvcc::transfer::SnapshotSink;
 use crate::raft::engine::entry;
 use crate::raft::engine::offline::Replayer;
-use crate::runtime::{self, AbortOnDrop};
+use crate::runtime::{self, AbortOnDrop, private};
 use crate::storage::{LogRecord, StateStore, StorageEngine};
 use crate::types::{LogIndex, ParseError, Revision};
 use bytes::Bytes;
@@ -129,7 +129,7 @@ impl Scratch {
             let files = TempDir(path.clone());
             let path = path.unwrap_or_default();
             let log_id = runtime::random_u128();
-            fs::create_dir_all(&path).map_err(StorageError::wrap("cannot create", &path))?;
+            private::create_dir_all(&path).map_err(StorageError::wrap("cannot create", &path))?;
 
             // An engine creates a log as well, which is not needed.
             engine.create(&path, log_id)?;

@@ -39,7 +39,7 @@ pub use crate::mvcc::salvage::Damage;
 pub use crate::raft::engine::members::MemberEntry;
 pub use crate::raft::engine::offline::OfflineStatus;
 use crate::raft::engine::offline::{self, NewCluster};
-use crate::runtime;
+use crate::runtime::{self, private};
 use crate::storage::builtin::DiskEngine;
 use crate::storage::disk::RealDisk;
 use crate::storage::identity::{self, DataDir, FileSwap, Identity, sync_dir};
@@ -512,7 +512,8 @@ fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageEr
 
     if !swap.old_files_moved {
         if !old_files.exists() {
-            fs::create_dir(&old_files).map_err(StorageError::wrap("cannot create", &old_files))?;
+            private::create_dir(&old_files)
+                .map_err(StorageError::wrap("cannot create", &old_files))?;
             sync_dir(path)?;
             return Ok(true);
         }

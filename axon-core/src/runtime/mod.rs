@@ -19,6 +19,7 @@ mod keyed_mutex;
 mod log_limiter;
 pub(crate) mod memory;
 mod pacing;
+pub(crate) mod private;
 mod scan_pool;
 pub(crate) mod silence;
 #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests control a simulation"))]

@@ -82,11 +82,11 @@ mod unix {
         File::open(directory)?.sync_all()
     }
 
-    /// Restricts the permissions of a directory to its owner.
-    pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
-        let mode = fs::metadata(directory)?.permissions().mode();
+    /// Restricts the permissions of a directory or a file to its owner.
+    pub(crate) fn make_private(path: &Path) -> io::Result<()> {
+        let mode = fs::metadata(path)?.permissions().mode();
         if mode & 0o077 != 0 {
-            fs::set_permissions(directory, Permissions::from_mode(mode & 0o700))?;
+            fs::set_permissions(path, Permissions::from_mode(mode & 0o700))?;
         }
         Ok(())
     }

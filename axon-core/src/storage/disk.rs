@@ -5,8 +5,8 @@
 
 use crate::error::StorageError;
 use crate::runtime;
-use crate::runtime::system;
-use std::fs::{self, File, OpenOptions};
+use crate::runtime::{private, system};
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -217,7 +217,7 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path, if_missing: IfMissing) -> io::Result<Arc<dyn DiskFile>> {
         let create = if_missing == IfMissing::Create;
         let file =
-            OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
+            private::options().read(true).write(true).create(create).truncate(false).open(path)?;
         Ok(Arc::new(file))
     }
 
@@ -239,7 +239,7 @@ impl Disk for RealDisk {
             .take_while(|path| !path.as_os_str().is_empty() && !path.exists())
             .map(Path::to_path_buf)
             .collect();
-        fs::create_dir_all(directory)?;
+        private::create_dir_all(directory)?;
 
         // The name of a directory is an entry of its parent.
         for created in missing.iter().rev() {

@@ -12,6 +12,7 @@ use crate::runtime::{self, lock};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -99,7 +100,7 @@ impl Resolver {
 
         let unfinished = path.with_extension("new");
         let write = move || {
-            fs::write(&unfinished, text)?;
+            runtime::private::create_file(&unfinished)?.write_all(text.as_bytes())?;
             fs::rename(&unfinished, path)
         };
         if let Err(error) = runtime::blocking(write).await {

@@ -1,9 +1,10 @@
 //! Writes and lists a directory, which nodes with different user ids may share.
 //!
-//! Whoever may write the directory itself gets access to all that is created in it, whatever the
-//! umask is. That holds for all users of the machine only if the archive is encrypted.
+//! Whoever may write the directory itself gets access to all that is created in it, and nobody
+//! else does. That holds for all users of the machine only if the archive is encrypted.
 
 use crate::archive::encryption::Encryption;
+use crate::runtime::private;
 use object_store::PutMode;
 use object_store::path::PathPart;
 use std::fs::{self, File, Metadata};
@@ -33,8 +34,8 @@ impl Directory {
         let folder = path.parent().expect("it is in the directory");
         self.create_folder(folder)?;
 
-        let mut file =
-            Builder::new().prefix(UNFINISHED).make_in(folder, |path| File::create_new(path))?;
+        let create = |path: &Path| private::options().write(true).create_new(true).open(path);
+        let mut file = Builder::new().prefix(UNFINISHED).make_in(folder, create)?;
         self.share(file.path());
         file.write_all(object)?;
         file.as_file().sync_all()?;
@@ -59,7 +60,7 @@ impl Directory {
         }
 
         if !folder.exists() {
-            fs::create_dir_all(folder)?;
+            private::create_dir_all(folder)?;
             sync_folder(parent)?;
         }
         if is_inside {

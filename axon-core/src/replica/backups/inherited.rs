@@ -6,6 +6,7 @@
 
 use crate::error::StorageError;
 use crate::runtime::lock;
+use crate::runtime::private;
 use crate::storage::identity::{envelope, sync_dir, write_synced};
 use crate::types::ClusterId;
 use bytes::Bytes;
@@ -150,7 +151,7 @@ fn parse_name(path: &Path, cluster_id: ClusterId) -> Option<(u64, u64)> {
 /// shows that.
 fn write(data_dir: &Path, name: &str, payloads: &[Bytes]) -> Result<PathBuf, StorageError> {
     let directory = data_dir.join(DIRECTORY);
-    if fs::create_dir(&directory).is_ok() {
+    if private::create_dir(&directory).is_ok() {
         sync_dir(data_dir)?;
     }
 

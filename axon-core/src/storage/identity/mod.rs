@@ -40,14 +40,14 @@ pub(crate) use envelope::FORMAT;
 
 use crate::error::StorageError;
 use crate::names::renamed;
-use crate::runtime::system;
+use crate::runtime::{private, system};
 use crate::storage::StorageEngine;
 use crate::storage::disk;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId, Revision};
 use envelope::FileEnvelope;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -272,15 +272,16 @@ impl DataDir {
         Self::check_format(path)?;
 
         let is_new = !path.exists();
-        fs::create_dir_all(path).map_err(StorageError::wrap("cannot create", path))?;
+        private::create_dir_all(path).map_err(StorageError::wrap("cannot create", path))?;
         if is_new && let Some(parent) = path.parent().filter(|parent| parent.is_dir()) {
             sync_dir(parent)?;
         }
 
         // The directory may belong to somebody else, such as the mount of a container.
         if let Err(error) = system::make_private(path) {
-            tracing::warn!(%error, "other users can read {}", path.display());
+            tracing::warn!(%error, "other users can list the files in {}", path.display());
         }
+        quarantine::restrict_stored_data(path);
 
         let lock = acquire_lock(path)?;
         Ok(Self { path: path.to_path_buf(), lock })
@@ -373,7 +374,7 @@ impl DataDir {
     /// Records that log and state are being created. Durable when it returns.
     pub(crate) fn begin_creation(&self) -> Result<(), StorageError> {
         let making = self.path.join(MAKING_NAME);
-        File::create(&making).map_err(StorageError::wrap("cannot create", &making))?;
+        private::create_file(&making).map_err(StorageError::wrap("cannot create", &making))?;
         sync_dir(&self.path)
     }
 
@@ -418,7 +419,7 @@ impl DataDir {
 fn acquire_lock(directory: &Path) -> Result<File, StorageError> {
     // Not truncated yet: the file may name another process that holds the lock.
     let path = directory.join(LOCK_NAME);
-    let mut file = OpenOptions::new()
+    let mut file = private::options()
         .create(true)
         .truncate(false)
         .read(true)
@@ -459,7 +460,7 @@ fn list_names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::create(path)?;
+    let mut file = private::create_file(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }

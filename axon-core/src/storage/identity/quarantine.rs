@@ -15,7 +15,9 @@
 
 use super::{ADDRESSES, DataDir, JOINING_NAME, LOCK_NAME, REPLICA_FILES, list_names, sync_dir};
 use crate::error::StorageError;
+use crate::runtime::{private, system};
 use crate::storage::StorageEngine;
+use crate::storage::builtin;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -176,7 +178,7 @@ impl DataDir {
         let from = self.path();
         let to = from.join(old_files);
         if !to.exists() {
-            fs::create_dir(&to).map_err(StorageError::wrap("cannot create", &to))?;
+            private::create_dir(&to).map_err(StorageError::wrap("cannot create", &to))?;
             sync_dir(from)?;
         }
 
@@ -201,6 +203,23 @@ impl DataDir {
 
         sync_dir(&to)?;
         sync_dir(from)
+    }
+}
+
+/// Restricts the entries of `directory` that hold keys and values to their owner, including those that
+/// were set aside. Up to 0.3, an embedded replica left their modes to the umask.
+pub(super) fn restrict_stored_data(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        let is_set_aside =
+            name.starts_with(QUARANTINED_PREFIX) || name.starts_with(RECOVERY_PREFIX);
+
+        if (is_set_aside || builtin::FILES.contains(&&*name))
+            && let Err(error) = system::make_private(&entry.path())
+        {
+            tracing::warn!(%error, "other users can read {}", entry.path().display());
+        }
     }
 }
 
@@ -308,5 +327,24 @@ mod tests {
         clear(&data);
         let old_files_dir = names(&dir.path().join("quarantined-3"));
         assert_eq!(old_files_dir, set(["identity", "log", "state.redb"]));
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn the_data_of_an_earlier_release_becomes_private_and_other_files_do_not() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let dir = tempfile::tempdir().unwrap();
+        let modes = [("log", 0o700), ("quarantined-1", 0o700), ("static", 0o755)];
+        for (name, _) in modes {
+            fs::create_dir(dir.path().join(name)).unwrap();
+            fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+        }
+
+        DataDir::lock(dir.path()).unwrap();
+        for (name, mode) in modes {
+            let found = dir.path().join(name).metadata().unwrap().permissions().mode();
+            assert_eq!(found & 0o777, mode, "{name}");
+        }
     }
 }
