@@ -8,9 +8,8 @@
 //! ```
 
 use axon_cli::Commands;
-use axon_server::{Program, Settings};
+use axon_server::{NodeError, Program, Settings};
 use clap::Parser;
-use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -38,9 +37,9 @@ enum Command {
     Meta(Commands<Shop>),
 }
 
-async fn serve(till: Option<String>, meta: Settings<Shop>) -> Result<(), Box<dyn Error>> {
+async fn serve(till: Option<String>, meta: Settings<Shop>) -> Result<(), NodeError> {
     tracing_subscriber::fmt().with_env_filter("axon=info").with_writer(std::io::stderr).init();
-    let mut terminations = signal(SignalKind::terminate())?;
+    let mut terminations = signal(SignalKind::terminate()).expect("SIGTERM can be handled");
     let server = meta.start_with(|builder| builder.service_version(1)).await?;
     let replica = server.replica();
 
@@ -56,6 +55,7 @@ async fn serve(till: Option<String>, meta: Settings<Shop>) -> Result<(), Box<dyn
     tokio::select! {
         failure = working => failure?,
         _ = terminations.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
     }
     Ok(server.shutdown().await?)
 }
@@ -68,7 +68,7 @@ async fn main() -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 eprintln!("shop: {error}");
-                ExitCode::FAILURE
+                ExitCode::from(error.exit_code())
             }
         },
     }

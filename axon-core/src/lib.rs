@@ -204,7 +204,7 @@ pub mod limits {
 /// * The request to create a cluster, for a program that runs no replica.
 #[cfg(feature = "serve")]
 pub mod serve {
-    pub use crate::names::{Names, renamed};
+    pub use crate::names::{Names, renamed, run_flag};
     pub use crate::runtime::trace::Trace;
     pub use crate::runtime::{Backoff, KeyedGuard, KeyedMutex, LogRateLimiter};
     pub use crate::store::{

@@ -91,6 +91,12 @@ pub fn renamed(message: impl AsRef<str>) -> String {
     Names::current().in_message(message.as_ref())
 }
 
+/// Returns the flag of the setting `name`, as the command that runs a node has it in this process.
+#[must_use]
+pub fn run_flag(name: &str) -> String {
+    format!("--{}{name}", Names::current().flag_prefix)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

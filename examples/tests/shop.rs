@@ -74,6 +74,9 @@ fn errors_name_the_flags_and_variables_of_the_product() {
         "shop meta restore --name one",
         "--data-dir is missing: pass it, or set SHOP_META_DATA_DIR",
     );
+    let typo = "unknown variable SHOP_META_TOKENFILE (did you mean SHOP_META_TOKEN_FILE?)";
+    refused(&format!("SHOP_META_TOKENFILE=token {serve}"), typo);
+    refused("SHOP_META_TOKENFILE=token shop meta init --name one --data-dir data", typo);
     refused("shop meta run", "unrecognized subcommand");
 }
 
@@ -109,6 +112,7 @@ fn the_product_is_created_reloads_its_token_and_is_restored() {
     expect(root, &format!("{meta} rm dash"), true, "to undo: shop meta -e");
     expect(root, &format!("{meta} lock job -- echo held"), true, "held");
     expect(root, &format!("{meta} doctor || true"), true, "`shop meta member invite`");
+    expect(root, &format!("{meta} doctor || true"), true, "start the nodes with --meta-archive");
     expect(root, &format!("{meta} member invite"), true, "shop serve --meta-name NAME");
 
     write_private(&root.join("token.new"), TOKENS[1]).unwrap();
@@ -118,6 +122,27 @@ fn the_product_is_created_reloads_its_token_and_is_restored() {
     expect(root, &format!("{meta} backup save backup"), true, "");
     let restore = "shop meta restore --name one --data-dir new --from backup";
     expect(root, restore, true, "Start it with: shop serve --meta-name one --meta-data-dir new");
+}
+
+#[test]
+fn other_users_can_read_neither_the_data_nor_the_archive() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let (api, peer) = (ports::address(), ports::address());
+    let serve = format!(
+        "umask 022; exec shop serve --meta-name one --meta-data-dir data --meta-listen {api} \
+         --meta-peer-listen {peer} --meta-members {peer} --meta-archive archive \
+         --meta-archive-local --meta-archive-plaintext --meta-archive-interval 1s"
+    );
+    let _shop = Process::spawn("shop", &mut shell(root, &serve), &root.join("log")).unwrap();
+
+    expect(root, &format!("shop meta create-cluster --members {peer}"), true, "");
+    let archived = format!("shop meta -e {api} put password hunter2; grep -r hunter2 archive");
+    within(DEADLINE, "the archive has the value", || run(root, &archived).0.then_some(()));
+
+    // The data directory itself protects nothing if it belongs to somebody else, as a mount may.
+    let (_, readable) = run(root, "find data/* archive -prune -perm /077; find archive -perm /077");
+    assert_eq!(readable, "");
 }
 
 struct Till;

@@ -8,6 +8,7 @@ use crate::failure::{Failure, FailureCode, Result};
 use crate::values::{Raw, counted, duration, escaped, key_text, timestamp};
 use crate::{interrupt, terminal};
 use axon_core::archive::{ArchiveError, ArchivedStore, RestorePoint, Selection};
+use axon_core::serve::run_flag;
 use axon_core::status::{self, ArchiveWindow};
 use axon_core::{
     Bytes, ClusterId, Compare, Expiry, KeyRange, KeyValue, Relation, Revision, Snapshot,
@@ -61,7 +62,8 @@ pub fn summary(archive: &status::ArchiveStatus) -> Vec<String> {
 }
 
 fn no_archive() -> Failure {
-    FailureCode::Absent.because("no member has an archive").hint("start the nodes with --archive")
+    let hint = format!("start the nodes with {}", run_flag("archive"));
+    FailureCode::Absent.because("no member has an archive").hint(hint)
 }
 
 /// Show the archive's restore window, lag and last successful test restore

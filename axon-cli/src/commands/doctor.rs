@@ -6,6 +6,7 @@ use crate::connection::GlobalArgs;
 use crate::failure::{FailureCode, Result};
 use crate::terminal;
 use crate::values::{counted, escaped};
+use axon_core::serve::run_flag;
 use axon_core::status::{Finding, Severity};
 use console::style;
 
@@ -55,9 +56,10 @@ fn print_finding(finding: &Finding) -> Result {
 
 fn print_archive(cluster: &ClusterReport) -> Result {
     let Some(archive) = archive::most_recent(cluster) else {
-        return terminal::line(
-            "archive   off: start the nodes with --archive to enable continuous backup",
-        );
+        return terminal::line(format_args!(
+            "archive   off: start the nodes with {} to enable continuous backup",
+            run_flag("archive")
+        ));
     };
 
     terminal::line(format_args!("archive   {}", escaped(&archive.url)))?;

@@ -1,6 +1,7 @@
 //! The errors of the archive.
 
 use crate::error::{Error, StorageError};
+use crate::names::run_flag;
 use crate::status::{ArchivePoint, ArchiveWindow};
 use crate::types::{ClusterId, LogIndex, Revision};
 use std::fmt::{self, Display};
@@ -112,8 +113,9 @@ pub enum ArchiveError {
     /// The directory is on a disk of this machine, and the configuration does not allow that.
     #[error(
         "the archive directory is on the file system of the data, on the root file system or in \
-         memory, so it would be lost with this machine: mount its volume, or pass --archive-local \
-         (`Config::archive_local`)"
+         memory, so it would be lost with this machine: mount its volume, or pass {} \
+         (`Config::archive_local`)",
+        run_flag("archive-local")
     )]
     NotMounted,
     /// An error of the replica, or of a local disk.

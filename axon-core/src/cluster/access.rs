@@ -6,7 +6,7 @@ use crate::admission::Tenant;
 use crate::error::Error;
 use crate::local::Execution;
 use crate::machine::commands::{EditAccess, Outcome};
-use crate::replica::end::WITHOUT_SECRET;
+use crate::replica::end::without_secret;
 use crate::store::Store;
 use std::sync::Arc;
 
@@ -136,7 +136,7 @@ impl Cluster {
     /// Fails if this cluster must not have users, because any process can join it.
     pub(super) fn check_users_allowed(&self) -> Result<(), Error> {
         if self.inner.config.admits_any_peer() {
-            let reason = format!("users require a cluster secret: {WITHOUT_SECRET}");
+            let reason = format!("users require a cluster secret: {}", without_secret());
             return Err(Error::invalid_request(reason));
         }
         Ok(())

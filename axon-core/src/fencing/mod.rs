@@ -41,7 +41,7 @@ pub(crate) use evidence::{
 
 use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
-use crate::names::renamed;
+use crate::names::{renamed, run_flag};
 use crate::storage::identity::Identity;
 use crate::storage::identity::quarantine::{Cause, Quarantine, Resolution};
 use crate::types::{ClusterId, NodeId};
@@ -295,7 +295,8 @@ pub(crate) fn copy_quarantine(cluster_id: ClusterId, node_id: NodeId, address: &
         "the data directory is a copy of the one that the member with id {node_id} uses at \
          {address}. To add a node to that cluster, start it with an empty directory and a name of \
          its own. To move that member, stop it and copy its files into an empty directory. If it \
-         is gone for good, move this directory aside and start with `--replace`"
+         is gone for good, move this directory aside and start with `{}`",
+        run_flag("replace")
     );
     duplicate(cluster_id, node_id, reason)
 }

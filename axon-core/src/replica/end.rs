@@ -7,6 +7,7 @@ use super::integrity::repair;
 use super::membership::announce::Departure;
 use crate::error::{ConfigError, Error, StorageError};
 use crate::fencing::{self, Evidence, Verdict};
+use crate::names::run_flag;
 use crate::raft::admin::RaftAdmin;
 use crate::replica::health;
 use crate::runtime;
@@ -22,9 +23,14 @@ use std::time::Duration;
 /// How often a replica checks that its files still exist. The log checks with each write.
 const DIRECTORY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Why users need a secret.
-pub(crate) const WITHOUT_SECRET: &str = "without a secret, any process on this machine can join \
-    the cluster and read all data; restart every member with the same secret (--secret-file)";
+/// Returns why users need a secret.
+pub(crate) fn without_secret() -> String {
+    format!(
+        "without a secret, any process on this machine can join the cluster and read all data; \
+         restart every member with the same secret ({})",
+        run_flag("secret-file")
+    )
+}
 
 /// Why a replica cannot go on as it is.
 pub(crate) enum StopReason {
@@ -123,6 +129,6 @@ async fn users_without_secret(context: &ReplicaContext) -> Error {
     let mut updates = context.state.access_updates();
     // This cannot fail: the replica owns the sender.
     let _ = updates.wait_for(|access| !access.users.is_empty()).await;
-    let reason = format!("is required, because the cluster has users: {WITHOUT_SECRET}");
+    let reason = format!("is required, because the cluster has users: {}", without_secret());
     ConfigError::new("secret", reason).into()
 }

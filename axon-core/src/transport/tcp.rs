@@ -24,6 +24,7 @@ use super::tls::{self, Keys, Socket, Trust};
 use super::unauthenticated::Unauthenticated;
 use super::{Channel, FRAME_BYTES_MAX, Lane, SinkPoll, Transport};
 use crate::error::TransportError;
+use crate::names::run_flag;
 use crate::runtime::{self, AbortOnDrop, lock};
 use async_trait::async_trait;
 use bytes::buf::Chain;
@@ -99,11 +100,11 @@ impl TcpTransport {
         let listener = Listener(TcpListener::bind(listen).await.map_err(io_error)?);
         let local = listener.0.local_addr().map_err(io_error)?;
         if secret.is_none() && !local.ip().is_loopback() {
-            return Err(cannot_listen(
+            return Err(cannot_listen(format!(
                 "anyone who can connect to this address could join the cluster: set the same \
-                 `secret` on every member (--secret-file), or listen on 127.0.0.1"
-                    .into(),
-            ));
+                 `secret` on every member ({}), or listen on 127.0.0.1",
+                run_flag("secret-file")
+            )));
         }
 
         let secret = secret.cloned().unwrap_or_else(Secret::public);

@@ -17,6 +17,7 @@
 use super::certificate::{AuthorityKey, Certificate};
 use super::secret::{Secret, signer};
 use crate::error::{RefusalCode, TransportError};
+use crate::names::run_flag;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
@@ -197,8 +198,9 @@ pub(super) fn error(error: io::Error) -> TransportError {
 }
 
 fn secrets_differ() -> TransportError {
-    let reason = "the secrets differ: give every member the same one (--secret-file)";
-    TransportError::Refused { code: RefusalCode::SecretsDiffer, reason: reason.into() }
+    let flag = run_flag("secret-file");
+    let reason = format!("the secrets differ: give every member the same one ({flag})");
+    TransportError::Refused { code: RefusalCode::SecretsDiffer, reason }
 }
 
 /// Verifies that a peer has one of these keys, or a key that one of them has signed.

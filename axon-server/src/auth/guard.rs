@@ -22,12 +22,14 @@
 use crate::net::Encrypted;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::TokenDigest;
+use axon_core::serve::run_flag;
 use axum::http::header::{
     AUTHORIZATION, CONTENT_SECURITY_POLICY, HOST, ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Version};
 use rand::RngExt;
 use sha2::{Digest, Sha256};
+use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 use subtle::ConstantTimeEq;
@@ -214,12 +216,17 @@ impl Hosts {
     }
 
     fn wrong_host(&self) -> Problem {
+        let [advertise, public_hosts] = ["advertise", "public-hosts"].map(run_flag);
         let message = if matches!(self, Self::Loopback(_)) {
-            "the `Host` header does not match this machine: use localhost, or add the name to \
-             --public-hosts"
+            format!(
+                "the `Host` header does not match this machine: use localhost, or add the name to \
+                 {public_hosts}"
+            )
         } else {
-            "the `Host` header must be an IP address, localhost, or a host listed in --advertise \
-             or --public-hosts"
+            format!(
+                "the `Host` header must be an IP address, localhost, or a host listed in \
+                 {advertise} or {public_hosts}"
+            )
         };
         Problem::new(Code::Forbidden, message)
     }
@@ -281,7 +288,7 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     headers.entry(CONTENT_SECURITY_POLICY).or_insert(POLICY);
 }
 
-pub(crate) fn unauthorized(message: &'static str) -> Problem {
+pub(crate) fn unauthorized(message: impl Into<Cow<'static, str>>) -> Problem {
     Problem::new(Code::Unauthorized, message)
         .header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
 }

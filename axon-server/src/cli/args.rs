@@ -278,7 +278,7 @@ fn named_args(names: &[&str]) -> impl Iterator<Item = Arg> {
 
 fn parser() -> Parser {
     let run = Parser::new("run")
-        .about("Run a replica (the default)")
+        .about("Run a replica")
         .args(SETTINGS.iter().map(Setting::arg))
         .after_help(RUN_HELP);
     let init = Parser::new("init")

@@ -64,6 +64,10 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         }
     };
 
+    if let Err(line) = args::prefixed::reject_typos(&names) {
+        return exit(Err(NodeError::usage(line)), LogFormat::Text);
+    }
+
     let (log, format) = match &command {
         ServerCommand::Init(settings) | ServerCommand::Run(settings) => {
             (&*settings.log, settings.log_format)

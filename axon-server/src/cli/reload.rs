@@ -6,9 +6,10 @@
 
 use crate::auth::credentials::NodeCredentials;
 use crate::cli::archive;
-use crate::cli::args::{ServerSettings, access};
+use crate::cli::args::{ServerSettings, access, rename_settings};
 use crate::cli::watched_file::WatchedFile;
 use axon_core::Cluster;
+use axon_core::serve::{Names, run_flag};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
@@ -67,8 +68,9 @@ async fn renew_credentials(
                 let has_warned_recently = warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL);
                 if credentials.is_renewal_due() && !has_warned_recently {
                     warned = Some(Instant::now());
+                    let flag = run_flag("secret-file");
                     tracing::warn!(
-                        "certificate renewal failed (needs a member with --secret-file): {error}"
+                        "certificate renewal failed (needs a member with {flag}): {error}"
                     );
                 }
             }
@@ -104,6 +106,7 @@ impl RefusedFiles {
         let before = self.0.remove(flag);
         let record_error = |error| {
             let reason = format!("cannot reload {flag}: {error}");
+            let reason = rename_settings(&reason, &Names::current());
             if before.as_ref() != Some(&reason) {
                 tracing::warn!("{reason}; the old content stays in use");
             }

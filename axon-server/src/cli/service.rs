@@ -21,7 +21,8 @@ pub trait Program: 'static {
     const RUN: &'static str;
     /// What the flags of the settings begin with: `meta-` gives `--meta-data-dir`.
     const FLAG_PREFIX: &'static str;
-    /// What their variables begin with: `SHOP_META_` gives `SHOP_META_DATA_DIR`.
+    /// What their variables begin with: `SHOP_META_` gives `SHOP_META_DATA_DIR`. A variable with this
+    /// prefix that resembles a setting is refused as a typo, so give your own variables another one.
     const VARIABLE_PREFIX: &'static str;
 }
 

@@ -15,6 +15,7 @@ use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
 use axon_core::ClusterId;
 use axon_core::serve::Trace;
+use axon_core::serve::run_flag;
 use axon_core::wire::problem::subcode;
 use axon_core::wire::{CLUSTER_ID, SERVICE_VERSION};
 use axum::body::{Body, HttpBody};
@@ -121,7 +122,8 @@ impl Service {
 
         let call = &exchange.call;
         let checked = if lacks_certificate && call.route.needs_certificate {
-            let problem = unauthorized("a client certificate is required (--tls-client-ca)");
+            let flag = run_flag("tls-client-ca");
+            let problem = unauthorized(format!("a client certificate is required ({flag})"));
             Err(problem.with_subcode(subcode::CERTIFICATE_REQUIRED))
         } else {
             exchange.check_site(&request)

@@ -9,6 +9,7 @@ use crate::connection::Axon;
 use crate::failure::Result;
 use crate::terminal;
 use axon_core::access::Accounts;
+use axon_core::serve::run_flag;
 use axon_server::wire::migration::is_empty_password;
 use axon_server::wire::{ClientCertificates, Members, NodeStatus};
 
@@ -44,7 +45,9 @@ pub async fn compare(etcd: &Etcd, accounts: &Accounts, axon: &Axon) -> Result<Ve
         match (etcd_requires, required) {
             (true, None) => problems.push(format!(
                 "certificates: etcd requires a client certificate, but {name} does not; set \
-                 --tls-client-ca, and don't use --tls-client-auth optional"
+                 {}, and don't use {} optional",
+                run_flag("tls-client-ca"),
+                run_flag("tls-client-auth")
             )),
             (true, Some(certificates)) => warn_of_exceptions(name, &certificates),
             (false, Some(_)) => warn(&format!(
@@ -62,12 +65,14 @@ fn warn_of_exceptions(name: &str, certificates: &ClientCertificates) {
     if !certificates.plaintext_clients.is_empty() {
         let networks = certificates.plaintext_clients.join(", ");
         warn(&format!(
-            "{name} does not require a certificate from {networks} (--plaintext-clients)"
+            "{name} does not require a certificate from {networks} ({})",
+            run_flag("plaintext-clients")
         ));
     }
     if !certificates.revocation_list {
         warn(&format!(
-            "{name} has no revocation list; if etcd uses --client-crl-file, set --tls-client-crl"
+            "{name} has no revocation list; if etcd uses --client-crl-file, set {}",
+            run_flag("tls-client-crl")
         ));
     }
 }

@@ -13,6 +13,7 @@
 //!   Learners come and go, so only voters are reported.
 
 use super::findings::CLOCK_SKEW_MILLIS;
+use crate::names::run_flag;
 use crate::raft::engine::types::StoredMembership;
 use crate::raft::reader::LeaderTerm;
 use crate::replica::context::ReplicaContext;
@@ -116,8 +117,9 @@ fn log_silent_members(context: &ReplicaContext) {
     let addresses = addresses.collect::<Vec<_>>().join(", ");
 
     tracing::warn!(
-        "no answer from {addresses}; if they have moved, restart this node with --join and the new peer \
-         address of any of them"
+        "no answer from {addresses}; if they have moved, restart this node with {} and the new peer \
+         address of any of them",
+        run_flag("join")
     );
 }
 

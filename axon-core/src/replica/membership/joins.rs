@@ -5,6 +5,7 @@ use super::probe::{Until, probe};
 use super::replies::{Decided, rejected, unavailable};
 use crate::deadlines::CHANGE_DEADLINE;
 use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome};
+use crate::names::run_flag;
 use crate::raft::admin::RaftAdmin;
 use crate::raft::engine::members::MemberEntry;
 use crate::raft::engine::types::ChangeMembers;
@@ -123,8 +124,9 @@ impl Joins {
                     return Err(rejected(format!(
                         "{name} (id {id}) is a member at {} and may come back: choose another \
                          name; or, if that node is gone for good, remove it or start this one with \
-                         --replace",
-                        known.peer_address
+                         {}",
+                        known.peer_address,
+                        run_flag("replace")
                     )));
                 }
             }

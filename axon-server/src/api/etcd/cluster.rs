@@ -5,6 +5,7 @@ use super::messages::{Member, MemberListRequest, MemberRequest, MembersResponse}
 use super::status::{GrpcCode, GrpcStatus};
 use crate::service::Call;
 use axon_core::NodeId;
+use axon_core::serve::Names;
 use axon_core::status::MemberStatus;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -54,7 +55,10 @@ pub(crate) async fn promote(
 
 /// The error of calls that add or change members.
 pub(crate) fn joins_by_itself() -> GrpcStatus {
-    let error = "etcdserver: members are not added through this API: start the node with `axon-server run --join`";
+    let Names { run, flag_prefix, .. } = Names::current();
+    let error = format!(
+        "etcdserver: members are not added through this API: start the node with `{run} --{flag_prefix}join`"
+    );
     GrpcStatus::new(GrpcCode::Unimplemented, error)
 }
 

@@ -16,6 +16,7 @@ use crate::wire::{
 };
 use axon_core::access::{Edit, InvitationId, OpenInvitation};
 use axon_core::config::{Certificate, Secret};
+use axon_core::serve::run_flag;
 use axon_core::{Error, Rejection};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -183,9 +184,10 @@ async fn receive<T: DeserializeOwned>(
 fn secret(call: &Call) -> Result<Secret, Problem> {
     let secret = call.options.tls.as_ref().and_then(|tls| tls.secret());
     secret.ok_or_else(|| {
+        let flag = run_flag("secret-file");
         Problem::new(
             Code::Conflict,
-            "this node has no --secret-file: send the request to a node that has one",
+            format!("this node has no {flag}: send the request to a node that has one"),
         )
     })
 }

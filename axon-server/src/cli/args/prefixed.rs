@@ -51,14 +51,25 @@ pub(in crate::cli) fn read(
     defaults: &Texts,
     names: &Names,
 ) -> Result<ServerSettings, String> {
+    reject_typos(names)?;
     let environment = &access::without_user_token(&environment(names));
 
-    // Unlike a node, a service may have similar variables of its own, so none counts as a typo.
     let values = sources::read(&settings(), flags, environment, defaults).map_err(ArgsError::Usage);
     values.and_then(|values| run_settings(&values, environment)).map_err(|error| {
         let (ArgsError::Usage(line) | ArgsError::Text(line)) = error;
         rename_settings(&names.in_message(&line), names)
     })
+}
+
+/// Rejects a variable with the prefix of `names` that resembles a setting. Ignoring it could leave the
+/// node without its token or its archive.
+pub(in crate::cli) fn reject_typos(names: &Names) -> Result<(), String> {
+    let (own, axon) = (names.variable_prefix, Names::AXON.variable_prefix);
+    let translated = std::env::vars_os().filter_map(|(name, value)| {
+        Some((format!("{axon}{}", name.to_str()?.strip_prefix(own)?).into(), value))
+    });
+    sources::reject_typos(&variables(), &translated.collect())
+        .map_err(|line| line.replace(axon, own))
 }
 
 /// Returns the environment of this process, with the variables of settings under Axon's names.
