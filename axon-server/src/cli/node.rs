@@ -9,7 +9,7 @@ use crate::auth::describe_owner;
 use crate::embed::Server;
 use crate::wire::{HostPort, VERSION};
 use axon_core::config::Origin;
-use axon_core::serve::Names;
+use axon_core::serve::{Names, run_flag};
 use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, Config, Error};
 use std::io::ErrorKind;
@@ -55,7 +55,8 @@ pub(super) async fn start(
         tracing::info!("standalone node: data in ./{path}, dashboard at http://{api}/ui");
     }
     if settings.options.insecure {
-        tracing::warn!("--insecure: any client that connects can read and change all data");
+        let flag = run_flag("insecure");
+        tracing::warn!("{flag}: any client that connects can read and change all data");
     }
 
     let options = settings.options.clone();

@@ -7,7 +7,7 @@ use crate::etcd_snapshot::{self, EtcdSnapshot, SnapshotError};
 use crate::wire::migration::check_password_hash;
 use axon_core::archive::{ArchiveError, RestoredUsers};
 use axon_core::recovery::{Damage, MemberEntry, OfflineStatus, Recovered, StoredReplica, Survey};
-use axon_core::serve::Names;
+use axon_core::serve::{Names, run_flag};
 use axon_core::status::ArchivePoint;
 use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, Error, backup};
@@ -297,11 +297,11 @@ fn describe_losses(status: &OfflineStatus) -> Vec<String> {
         ));
     }
     if damage.may_have_lost_users {
-        lines.push(
+        let [secret, token] = ["secret-file", "token-file"].map(run_flag);
+        lines.push(format!(
             "users may be lost, so the new cluster requires authentication: start it with \
-             --secret-file and --token-file, and use that token to add them again"
-                .into(),
-        );
+             {secret} and {token}, and use that token to add them again"
+        ));
     }
     if *lost_keys + *lost_records > 0 && status.last_index > status.checkpoint_index {
         lines.push(format!(

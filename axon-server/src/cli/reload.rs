@@ -183,7 +183,7 @@ impl Reloader {
         let warnings = tls.client_ca_warnings();
         for warning in &warnings {
             if !self.client_ca_warnings.contains(warning) {
-                tracing::warn!("{warning}");
+                tracing::warn!("{}", rename_settings(warning, &Names::current()));
             }
         }
         self.client_ca_warnings = warnings;

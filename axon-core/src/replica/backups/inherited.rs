@@ -7,7 +7,7 @@
 use crate::error::StorageError;
 use crate::runtime::lock;
 use crate::runtime::private;
-use crate::storage::identity::{envelope, sync_dir, write_synced};
+use crate::storage::identity::{UNARCHIVED, envelope, sync_dir, write_synced};
 use crate::types::ClusterId;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -15,7 +15,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-const DIRECTORY: &str = "unarchived";
 const MAGIC: [u8; 8] = *b"AXONUNAR";
 
 pub(super) struct Inherited {
@@ -44,7 +43,7 @@ impl Inherited {
     /// recovery.
     pub(super) fn open(data_dir: Option<PathBuf>, cluster_id: ClusterId) -> Self {
         let mut batches = BTreeMap::new();
-        let files = data_dir.iter().flat_map(|data_dir| fs::read_dir(data_dir.join(DIRECTORY)));
+        let files = data_dir.iter().flat_map(|data_dir| fs::read_dir(data_dir.join(UNARCHIVED)));
 
         for path in files.flatten().flatten().map(|file| file.path()) {
             match (parse_name(&path, cluster_id), path.metadata()) {
@@ -150,7 +149,7 @@ fn parse_name(path: &Path, cluster_id: ClusterId) -> Option<(u64, u64)> {
 /// Stores a batch as the file `name`, and returns its path. If a crash tears the file, its checksum
 /// shows that.
 fn write(data_dir: &Path, name: &str, payloads: &[Bytes]) -> Result<PathBuf, StorageError> {
-    let directory = data_dir.join(DIRECTORY);
+    let directory = data_dir.join(UNARCHIVED);
     if private::create_dir(&directory).is_ok() {
         sync_dir(data_dir)?;
     }

@@ -107,6 +107,8 @@ const VACANT_FILES: [&str; 12] = [
 ];
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
+/// The directory of the log entries that a replica keeps for the archive.
+pub(crate) const UNARCHIVED: &str = "unarchived";
 
 /// How a replica got into its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

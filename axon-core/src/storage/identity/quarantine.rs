@@ -13,7 +13,10 @@
 //! must not create a cluster either. Nothing is wrong with its files, so they are not retained, and
 //! nothing that an operator sees speaks of a quarantine.
 
-use super::{ADDRESSES, DataDir, JOINING_NAME, LOCK_NAME, REPLICA_FILES, list_names, sync_dir};
+use super::{
+    ADDRESSES, DataDir, JOINING_NAME, LOCK_NAME, REPLICA_FILES, SCRATCH, UNARCHIVED, list_names,
+    sync_dir,
+};
 use crate::error::StorageError;
 use crate::runtime::{private, system};
 use crate::storage::StorageEngine;
@@ -214,8 +217,9 @@ pub(super) fn restrict_stored_data(directory: &Path) {
         let name = name.to_string_lossy();
         let is_set_aside =
             name.starts_with(QUARANTINED_PREFIX) || name.starts_with(RECOVERY_PREFIX);
+        let is_in_use = builtin::FILES.contains(&&*name) || [SCRATCH, UNARCHIVED].contains(&&*name);
 
-        if (is_set_aside || builtin::FILES.contains(&&*name))
+        if (is_set_aside || is_in_use)
             && let Err(error) = system::make_private(&entry.path())
         {
             tracing::warn!(%error, "other users can read {}", entry.path().display());
@@ -335,7 +339,8 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
 
         let dir = tempfile::tempdir().unwrap();
-        let modes = [("log", 0o700), ("quarantined-1", 0o700), ("static", 0o755)];
+        let modes =
+            [("log", 0o700), ("unarchived", 0o700), ("quarantined-1", 0o700), ("static", 0o755)];
         for (name, _) in modes {
             fs::create_dir(dir.path().join(name)).unwrap();
             fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();

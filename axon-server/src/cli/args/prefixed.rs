@@ -68,8 +68,11 @@ pub(in crate::cli) fn reject_typos(names: &Names) -> Result<(), String> {
     let translated = std::env::vars_os().filter_map(|(name, value)| {
         Some((format!("{axon}{}", name.to_str()?.strip_prefix(own)?).into(), value))
     });
-    sources::reject_typos(&variables(), &translated.collect())
-        .map_err(|line| line.replace(axon, own))
+
+    // A service may have its own variables for what only the program has, such as the log.
+    let mut known = variables();
+    known.retain(|name| !PROGRAM_ONLY.map(sources::variable).contains(name));
+    sources::reject_typos(&known, &translated.collect()).map_err(|line| line.replace(axon, own))
 }
 
 /// Returns the environment of this process, with the variables of settings under Axon's names.
