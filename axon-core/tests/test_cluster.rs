@@ -38,7 +38,17 @@ async fn a_client_outlives_all_the_replicas_that_it_began_with() {
     cluster.remove(0).await.unwrap();
     assert_eq!(cluster.numbers(), [1, 2, 3]);
     assert_eq!(cluster.replica(0).readiness().unwrap_err().kind(), ErrorKind::Stopped);
-    until("the standby votes", async || (voters(&cluster, 1) == 3).then_some(())).await;
+
+    // A replica that has not heard of the removal yet counts three voters as well.
+    let ids = [1, 2, 3].map(|number| cluster.replica(number).status().unwrap().node_id);
+    for number in 1..=3 {
+        until("the standby votes", async || {
+            let status = cluster.replica(number).status().unwrap();
+            let all_vote = ids.iter().all(|id| status.voters.contains(id));
+            (all_vote && !status.joint).then_some(())
+        })
+        .await;
+    }
 
     cluster.isolate(1);
     let written = client.typed::<usize>("").put("second", &1).await.unwrap();
