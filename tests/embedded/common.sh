@@ -6,7 +6,7 @@
 findings=$PWD/docs/findings.md
 scratch=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null; wait; rm -rf "$scratch"' EXIT
-cd "$scratch"
+cd "$scratch" || exit
 export AXON_CONTEXTS_FILE=$scratch/contexts.json NO_COLOR=1
 
 # Runs a command, and checks that it succeeds and prints TEXT.

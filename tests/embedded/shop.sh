@@ -113,6 +113,7 @@ expect yes "${restored[@]}" get rotated
 stop_all
 
 # Every remedy is the start of a command above.
+# shellcheck disable=SC2016
 grep -oE '`axon(-server)? [^`]*`' "$findings" | tr -d "\`'" | sed -E 's/^[^ ]+/shop meta/; s/ PREFIX//' | sort -u |
     while read -r remedy; do
         grep -qF -- "$remedy" ran || { echo "FAILED: this remedy was not run: $remedy"; exit 1; }
