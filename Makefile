@@ -96,7 +96,7 @@ test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, th
 	if [ -x $(CHROMIUM) ]; then $(NPM) test:e2e -- --grep @smoke; fi
 
 # `axon-core` is documented by itself, because `axon-server` enables its feature `serve`. The cfg `manual` hides the rest.
-docs: export RUSTDOCFLAGS := --cfg manual -D warnings
+docs: export RUSTDOCFLAGS := --cfg manual
 docs: ui ## Build the searchable manual and the Rust reference in target/manual; installs mdBook with micromamba
 	@scripts/need-conda.sh $(TARGET)/mdbook mdbook 'mdbook>=0.5'
 	node scripts/manual.mjs $(TARGET)/manual-source

@@ -2,7 +2,7 @@
 //! limits.
 //!
 //! A server calls [`ConnectionLimits::accept`] with a function that serves one connection through
-//! [`open`] and [`drive`]. Everything that a slow or hostile client can hold on to is bounded here:
+//! [`open()`] and [`drive`]. Everything that a slow or hostile client can hold on to is bounded here:
 //!
 //! * the number of connections, within the limit on file descriptors: [`ConnectionLimits`];
 //! * the time for a TLS handshake, for a request head, between requests, and for a response that
